@@ -34,6 +34,8 @@ pub(super) struct Rules {
     pub(super) max_swept_keys: u64,
     /// Maximum total length of these keys, and approximately of the keys of a lease. Values do not count.
     pub(super) max_swept_bytes: u64,
+    /// Maximum size of the stored parts of a replayed revision.
+    pub(super) max_replayed_bytes: u64,
     /// Maximum number of keys in the ranges of a transaction, and their maximum size with values.
     pub(super) max_range_keys: usize,
     pub(super) max_range_bytes: usize,
@@ -100,6 +102,7 @@ impl Rules {
         has_sweeps: false,
         max_swept_keys: MAX_TXN_KEYS as u64,
         max_swept_bytes: u64::MAX,
+        max_replayed_bytes: 256 << 20,
         max_range_keys: MAX_TXN_KEYS,
         max_range_bytes: MAX_TXN_RANGE_BYTES,
         max_keys_passed: MAX_TXN_KEYS_PASSED,
@@ -164,6 +167,7 @@ impl Rules {
     pub(super) const V5: Rules = Rules {
         version: ClusterVersion::V5,
         max_attached_bytes: 2 << 30,
+        max_swept_bytes: 64 << 20,
         exempts_chosen_ids: true,
         repeats_reads_and_refusals: true,
         max_examined_bytes: 512 << 20,

@@ -29,6 +29,15 @@ const UNKNOWN: u64 = u64::MAX;
 /// LSM store and before-image.
 const WRITTEN_FOR_EACH: u64 = 4;
 
+/// Space that the delete of a range may always take, and the space that suffices for any delete within the rules.
+pub(crate) const LEAST_DELETED_BYTES: u64 = 256 << 10;
+const MOST_DELETED_BYTES: u64 = 1 << 30;
+
+/// Disk space that the delete of some keys takes until the next merge: for its events, its tombstones and their index.
+pub(crate) fn deleted_bytes((count, key_bytes): (u64, u64)) -> u64 {
+    45 * count + key_bytes * 5 / 2
+}
+
 /// The before-images of one memtable may take this fraction of the free space beyond the reserve; at least
 /// and at most these fractions of the reserve itself.
 const IMAGES_OF_FREE: u64 = 4;
@@ -106,6 +115,8 @@ pub(crate) struct Space {
     spent_bytes: u64,
     /// The same for the entries of a leader that this node has stored.
     appended_bytes: u64,
+    /// Space for recent deletes of ranges. They take it only with their flush, so each measurement forgets half of it.
+    deleting_bytes: u64,
     reserve_bytes: u64,
     /// Time until which the disk of another member counts as nearly full.
     member_low_until: Time,
@@ -121,6 +132,7 @@ impl Space {
             free_bytes: UNKNOWN,
             spent_bytes: 0,
             appended_bytes: 0,
+            deleting_bytes: 0,
             reserve_bytes,
             member_low_until: Time(0),
             is_recovering: false,
@@ -133,6 +145,7 @@ impl Space {
     pub(crate) fn measured(&mut self, free_bytes: u64) {
         self.free_bytes = free_bytes;
         (self.spent_bytes, self.appended_bytes) = (0, 0);
+        self.deleting_bytes /= 2;
         self.room = match self.room {
             Room::Enough if free_bytes < self.reserve_bytes => Room::Low,
             Room::Doubtful | Room::Low if free_bytes < self.enough_bytes() => Room::Low,
@@ -257,6 +270,32 @@ impl Space {
         } else {
             most
         })
+    }
+
+    /// The room for the [`deleted_bytes`] of one revision; `None`: any delete fits. A committed one that does not fit would
+    /// stop the node at each start.
+    pub(crate) fn most_deleted_bytes(&self) -> Option<u64> {
+        let room = self
+            .free_bytes
+            .saturating_sub(self.spent_bytes.max(self.deleting_bytes) + self.reserve_bytes / 4);
+        (self.reserve_bytes > 0 && room < MOST_DELETED_BYTES).then_some(room.max(LEAST_DELETED_BYTES))
+    }
+
+    /// The same for the keys of one lease, which have a second row. Nothing can refuse its end, and the disk can be full then.
+    pub(crate) fn most_leased_bytes(&self) -> u64 {
+        (self.reserve_bytes.max(self.free_bytes / 8) / 3).max(LEAST_DELETED_BYTES)
+    }
+
+    pub(crate) fn note_delete(&mut self, bytes: u64) {
+        self.deleting_bytes += bytes;
+    }
+
+    /// The space after the events and the rows of a memtable are written.
+    pub(crate) fn after_memtable(&self, bytes: u64) -> Space {
+        Space {
+            spent_bytes: self.spent_bytes.max(2 * bytes),
+            ..self.clone()
+        }
     }
 
     /// Returns whether there is space for writes of this size, and counts them if so: between two

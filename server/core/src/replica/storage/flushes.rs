@@ -358,6 +358,7 @@ impl FlushCycle {
             immutable: immutable.clone(),
             most_image_bytes: core
                 .space
+                .after_memtable(immutable.size_bytes())
                 .most_image_bytes_after(self.frozen_deleted_bytes, core.config.limits.value_bytes as u64),
         });
         self.phase = Phase::Flushing {

@@ -5,6 +5,7 @@ mod admission;
 mod planted;
 mod proposals;
 mod renewals;
+mod room;
 mod surveys;
 mod window;
 
@@ -24,6 +25,7 @@ use crate::replica::Hop;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
+
 use crate::store::Outcome;
 use admission::Admission;
 use renewals::Renewals;
@@ -317,7 +319,7 @@ impl Writes {
             out.answer(write.ticket, core.version_too_low(&write.command));
         }
         self.survey_ranges(core, &mut batch, out);
-        refuse_without_space(core, &mut batch, out);
+        room::refuse_without_space(core, &mut batch, out);
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
         let limit = core.store.budget().memtable_bytes();
@@ -332,7 +334,7 @@ impl Writes {
         let admitted = self.admission.select(now, &mut batch, allowance);
         self.throttle.admitted(admitted);
         if have_waited {
-            refuse_without_space(core, &mut batch, out);
+            room::refuse_without_space(core, &mut batch, out);
         }
         self.propose(core, now, batch, out);
     }
@@ -526,21 +528,6 @@ impl Writes {
                 core.unanswered(only_reads, "it timed out before a majority of nodes confirmed it")
             }
         }
-    }
-}
-
-/// Refuses the puts of `batch` if there is no disk space for them.
-fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
-    let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
-    if !batch.is_empty() && !core.space.takes(batch.iter().map(encoded).sum()) {
-        let explanation = core.space.explanation();
-        for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
-            mark("put refused for want of space");
-            out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, &explanation));
-        }
-    }
-    if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
-        core.space.note_put();
     }
 }
 

@@ -12,11 +12,11 @@
 //! the same transactions.
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, Failure, KeySpan, Keys, decode_command};
+use raftkv_protocol::{Command, ErrorCode, Failure, KeySpan, Keys, Op, Txn, decode_command};
 use raftkv_raft::{Entry, Index};
 
 use super::machine::Store;
-use super::needs::tell_needs;
+use super::needs::{nested, tell_needs};
 use super::txn::{Planned, Unplanned};
 use crate::store::base::BaseView;
 use crate::store::error::StoreError;
@@ -251,6 +251,32 @@ impl Store {
 pub fn ranges_of(command: &[u8]) -> Vec<KeyRange> {
     let joined = KeySpan::joined(named_in(command));
     joined.into_iter().map(KeyRange::from).collect()
+}
+
+/// The ranges that a command can delete, in any branch.
+pub(crate) fn deleted_ranges_of(command: &[u8]) -> Vec<KeyRange> {
+    fn add(txn: &Txn<'_>, spans: &mut Vec<KeySpan>) {
+        for op in txn.then.iter().chain(&txn.otherwise) {
+            match *op {
+                Op::Delete {
+                    keys: Keys::Range { from, to },
+                    ..
+                } => spans.push(KeySpan {
+                    from: Bytes::copy_from_slice(from),
+                    to: to.map(Bytes::copy_from_slice),
+                }),
+                Op::Txn(encoded) => add(&nested(encoded), spans),
+                _ => {}
+            }
+        }
+    }
+    let mut spans = Vec::new();
+    match decode_command(command) {
+        Ok(Command::Once { command, .. }) => return deleted_ranges_of(command),
+        Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) => add(&txn, &mut spans),
+        _ => {}
+    }
+    KeySpan::joined(spans).into_iter().map(KeyRange::from).collect()
 }
 
 /// Ranges as written in the command.

@@ -148,6 +148,11 @@ impl Store {
         is_allowed.then(|| ids.iter().map(found).collect())?
     }
 
+    /// Number and total length of the keys of a lease; `None`: of all leases.
+    pub(crate) fn leased_keys(&self, id: Option<LeaseId>) -> (u64, u64) {
+        self.tables.leases.size_of(id)
+    }
+
     /// All leases that can have a promise.
     pub(crate) fn lease_times(&self) -> impl Iterator<Item = (LeaseId, LeaseTimes)> {
         let all = self

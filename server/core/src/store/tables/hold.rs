@@ -119,7 +119,7 @@ impl HoldTable {
         changes: &[ReplayedChange<'_>],
         context: &mut Context<'_>,
     ) -> Result<(), Failure> {
-        let (part, most_bytes) = (encoded(&changes), context.rules.max_swept_bytes);
+        let (part, most_bytes) = (encoded(&changes), context.rules.max_replayed_bytes);
         self.set_part(number as usize, part.clone(), most_bytes)?;
         context.effects.add(kind::HOLD, number.into());
         context.effects.add_bytes(&part);

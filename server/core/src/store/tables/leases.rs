@@ -223,6 +223,14 @@ impl Leases {
         self.keys.get(&id).map_or(0, |set| set.keys.key_bytes())
     }
 
+    /// Number and total length of the keys of a lease; `None`: of all leases.
+    pub(in crate::store) fn size_of(&self, id: Option<LeaseId>) -> (u64, u64) {
+        match id {
+            Some(id) => (self.key_count(id) as u64, self.key_bytes(id)),
+            None => (self.attached.len() as u64, self.attached.key_bytes()),
+        }
+    }
+
     /// The lease that a key is attached to.
     pub(in crate::store) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
         self.attached.get(key).map(u64::from_le_bytes).map(LeaseId)

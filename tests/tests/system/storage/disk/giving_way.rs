@@ -2,8 +2,8 @@
 //!
 //! Each test writes twice the size of the volume. `VOLUMES_WRITTEN=20` makes that ten times as much.
 
-use raftkv_harness::{Cluster, Links, agent, incompressible};
-use serde_json::json;
+use raftkv_harness::{Cluster, Links, Reply, agent, eventually, get, incompressible, ok, post};
+use serde_json::{Value, json};
 
 use super::{SMALL_MIB, SmallDisk, leave_mib, node_with_reserve};
 
@@ -70,7 +70,7 @@ fn a_new_client_deletes_on_a_full_disk() {
     };
     put(&cluster, "key", "value");
     leave_mib(&disk, 30);
-    raftkv_harness::eventually("puts are refused", || {
+    eventually("puts are refused", || {
         cluster
             .node(0)
             .http()
@@ -80,4 +80,84 @@ fn a_new_client_deletes_on_a_full_disk() {
     let client = crate::client::client(&cluster);
     crate::client::run(async { client.delete("key").await }).expect("the delete opens a session");
     assert_eq!(cluster.get(0, "key").status, 404);
+}
+
+/// Puts 1,000 keys of 1,000 bytes.
+fn put_long_keys(cluster: &Cluster, prefix: &str, lease: &Value) -> Reply {
+    let key = || String::from_iter(std::iter::repeat_with(fastrand::alphanumeric).take(1000));
+    let put = |_| json!({"put": {"key": format!("{prefix}{}", key()), "value": "v", "lease": lease}});
+    let body = json!({"then": Vec::from_iter((0..1000).map(put))}).to_string();
+    cluster
+        .node(0)
+        .http()
+        .post("/v1/txn", body.as_bytes())
+        .expect("an answer")
+}
+
+#[test]
+fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds() {
+    let Some((cluster, disk)) = node_with_defaults() else {
+        return;
+    };
+    for part in 0..50 {
+        let prefix = format!("k/{part:02}/");
+        eventually("a put", || {
+            put_long_keys(&cluster, &prefix, &Value::Null).status == 200
+        });
+    }
+    let refused = cluster.kvctl().run(&["delete", "--prefix", "k/"]);
+    assert!(refused.stderr.contains("narrower ranges"), "{refused:?}");
+    for part in 0..5 {
+        let prefix = format!("k/{part:02}/");
+        eventually("room for the delete", || {
+            cluster.kvctl().run(&["delete", "--prefix", &prefix]).code == Some(0)
+        });
+    }
+    leave_mib(&disk, 18);
+    let stopped = cluster
+        .kvctl()
+        .run(&["delete", "--prefix", "k/", "--in-portions"]);
+    assert!(stopped.stderr.contains("no room for so many"), "{stopped:?}");
+    assert!(cluster.node(0).is_running());
+}
+
+#[test]
+fn a_lease_takes_no_more_keys_than_a_full_disk_can_delete() {
+    let Some((mut cluster, disk)) = node_with_defaults() else {
+        return;
+    };
+    let http = cluster.node(0).http();
+    let granted = http
+        .post("/v1/leases", br#"{"ttl_seconds":1000}"#)
+        .expect("an answer");
+    let mut replies = (0..30).map(|_| put_long_keys(&cluster, "k/", &granted.body["id"]));
+    let refusal = replies
+        .find(|reply| reply.code() == Some("too_large"))
+        .expect("a refusal");
+    assert!(refusal.body.to_string().contains("another lease"), "{refusal:?}");
+    leave_mib(&disk, 30);
+    let id = granted.body["id"].to_string();
+    ok(cluster.kvctl().run(&["lease", "revoke", id.trim_matches('"')]));
+    cluster.stop(0);
+    cluster.start_node(0);
+    cluster.wait_until_ready();
+    assert_eq!(get(&cluster.url(0, "/v1/kv?prefix=k/")).body["count"], 0);
+}
+
+#[test]
+fn a_transaction_with_more_deletes_than_the_disk_can_take_is_refused() {
+    let Some((cluster, disk)) = node_with_defaults() else {
+        return;
+    };
+    leave_mib(&disk, 10);
+    eventually("puts are refused", || cluster.set(0, "k", "v").status == 503);
+    let deletes = |count: usize| {
+        let delete = |number: usize| json!({"delete": {"key": format!("{number:01000}")}});
+        let body = json!({"then": Vec::from_iter((0..count).map(delete))}).to_string();
+        post(&cluster.url(0, "/v1/txn"), &body)
+    };
+    assert_eq!(
+        (deletes(3000).code(), deletes(10).status),
+        (Some("no_space"), 200)
+    );
 }

@@ -5,22 +5,27 @@
 //! among other listings. The empty parts are remembered (`store/reads/empty_ranges.rs`), which makes the later read
 //! short.
 //!
+//! On a tight disk it also counts the keys that a write would delete, and refuses a delete that does not fit.
+//!
 //! Only the leader does this: a follower that applies late delays no writes.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, MAX_TXN_KEYS, Shape, key_after};
+use raftkv_protocol::{ErrorCode, MAX_PAGE_BYTES, MAX_TXN_KEYS, Shape, key_after};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark};
 
+use super::room::NO_ROOM_TO_DELETE;
 use super::{WaitingWrite, Writes};
 use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::space::{LEAST_DELETED_BYTES, deleted_bytes};
 use crate::store::history::{Direction, KeyRange};
 use crate::store::{
-    Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource, PageWanted, ranges_of,
+    Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource, PageWanted,
+    deleted_ranges_of, ranges_of,
 };
 
 /// Number of tombstones in the LSM store below which every range is short.
@@ -34,6 +39,8 @@ struct Survey {
     range: KeyRange,
     /// Ranges that are scanned next.
     others: Vec<KeyRange>,
+    /// Size of the keys so far, if the ranges are those that the write deletes.
+    deleted_bytes: Option<u64>,
 }
 
 /// Writes whose ranges are being scanned.
@@ -81,14 +88,24 @@ impl Writes {
 
     /// Removes the writes from `batch` that depend on possibly long ranges, and scans these ranges.
     pub(super) fn survey_ranges(&mut self, core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
-        if batch.is_empty() || core.store.is_within_entry() || !self.surveys.may_be_long() {
+        if batch.is_empty() {
+            return;
+        }
+        if core.space.most_deleted_bytes().is_some() {
+            let deleted = |write: &WaitingWrite| deleted_ranges_of(write.command.encoded());
+            for write in batch.extract_if(.., |write| !write.is_surveyed && !deleted(write).is_empty()) {
+                let others = deleted(&write);
+                self.survey_next(core, write, (others, Some(0)), out);
+            }
+        }
+        if core.store.is_within_entry() || !self.surveys.may_be_long() {
             return;
         }
         let is_wanted = |write: &mut WaitingWrite| !write.is_surveyed && depends_on_ranges(write);
         let surveyed: Vec<WaitingWrite> = batch.extract_if(.., is_wanted).collect();
         for write in surveyed {
             let others = ranges_of(write.command.encoded());
-            self.survey_next(core, write, others, out);
+            self.survey_next(core, write, (others, None), out);
         }
     }
 
@@ -96,12 +113,22 @@ impl Writes {
         &mut self,
         core: &mut Core,
         mut write: WaitingWrite,
-        mut others: Vec<KeyRange>,
+        (mut others, deleted_bytes): (Vec<KeyRange>, Option<u64>),
         out: &mut Outbox,
     ) {
         match others.pop() {
-            Some(range) => self.scan(core, Survey { write, range, others }, out),
+            Some(range) => self.scan(
+                core,
+                Survey {
+                    write,
+                    range,
+                    others,
+                    deleted_bytes,
+                },
+                out,
+            ),
             None => {
+                core.space.note_delete(deleted_bytes.unwrap_or(0));
                 write.is_surveyed = true;
                 self.push(write);
             }
@@ -110,8 +137,13 @@ impl Writes {
 
     fn scan(&mut self, core: &mut Core, survey: Survey, out: &mut Outbox) {
         if core.store.is_within_entry() {
+            if survey.deleted_bytes.is_some() {
+                let message =
+                    "the disk is tight, and another large delete is under way; nothing was proposed, retry";
+                return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
+            }
             // The store cannot be read now, so the entry will read its ranges itself.
-            return self.survey_next(core, survey.write, Vec::new(), out);
+            return self.survey_next(core, survey.write, (Vec::new(), None), out);
         }
         mark("ranges of a write surveyed");
         let page = core.next_page();
@@ -121,10 +153,10 @@ impl Writes {
             wanted: PageContent::Records(PageWanted {
                 range: survey.range.clone(),
                 direction: Direction::Ascending,
-                shape: Shape::CountOnly,
+                shape: survey.deleted_bytes.map_or(Shape::CountOnly, |_| Shape::KeysOnly),
                 // With more keys, the read of the entry is long whether or not it meets tombstones.
                 max_keys: MAX_TXN_KEYS as u32,
-                max_bytes: u32::MAX,
+                max_bytes: survey.deleted_bytes.map_or(u32::MAX, |_| MAX_PAGE_BYTES),
                 at: PageAt::Held,
             }),
             keep: Keep::Nothing,
@@ -148,21 +180,36 @@ impl Writes {
             return;
         };
         if survey.write.ticket.deadline <= now {
-            let message = "timed out while scanning many deleted keys in a range of the write; nothing was \
-                proposed, retry";
+            let message =
+                "timed out while scanning the long ranges of the write; nothing was proposed, retry";
             return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
+        }
+        if let (PageOutcome::Read(page), Some(bytes)) = (&outcome, &mut survey.deleted_bytes) {
+            *bytes += deleted_bytes((page.count, page.kvs.iter().map(|kv| kv.key.len() as u64).sum()));
+            let space = core.space.after_memtable(core.store.memtables_bytes().1);
+            if let Some(most) = space.most_deleted_bytes().filter(|most| *bytes > *most) {
+                // Clients halve a delete that is too large, and would use up the rest.
+                let (code, cure) = match most > LEAST_DELETED_BYTES {
+                    true => (ErrorCode::TooLarge, "Free disk space, or delete narrower ranges"),
+                    false => (ErrorCode::NoSpace, "Free disk space"),
+                };
+                return out.answer(
+                    survey.write.ticket,
+                    core.refusal(code, &format!("{NO_ROOM_TO_DELETE}. {cure}")),
+                );
+            }
         }
         match outcome {
             PageOutcome::Read(Page {
                 count,
                 last: Some(last),
                 ..
-            }) if count < MAX_TXN_KEYS as u64 => {
+            }) if count < MAX_TXN_KEYS as u64 || survey.deleted_bytes.is_some() => {
                 survey.range.from = key_after(&last);
                 self.scan(core, survey, out);
             }
             // After any error the scan is skipped: the entry will read its ranges itself.
-            _ => self.survey_next(core, survey.write, survey.others, out),
+            _ => self.survey_next(core, survey.write, (survey.others, survey.deleted_bytes), out),
         }
     }
 }

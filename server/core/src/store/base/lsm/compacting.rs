@@ -4,11 +4,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use lsm_tree::compaction::filter::{CompactionFilter, Context, Factory, ItemAccessor, Verdict};
 
 use super::commits::Turn;
+use super::config::BaseConfig;
 use super::growing::GrowingTables;
 use super::tombstones::Pacing;
 use crate::disk::free_bytes_of;
@@ -17,25 +18,32 @@ use crate::disk::free_bytes_of;
 /// first row.
 const BYTES_A_LOOK: usize = 1 << 20;
 
+/// Multiple of its reserve that a compaction leaves while a flush needs space too.
+pub(super) const RESERVES_BESIDE_A_FLUSH: u64 = 4;
+
 /// Creates a [`Compaction`] filter for each compaction. The filter keeps every row.
 pub(super) struct Compactions {
     directory: PathBuf,
-    reserve_bytes: u64,
+    config: BaseConfig,
+    /// Locked during an ingestion.
+    ingesting: Arc<Mutex<()>>,
     turn: Arc<Turn>,
     pacing: Arc<Pacing>,
 }
 
 impl Compactions {
-    /// Creates the factory. Compactions leave `reserve_bytes` free on the disk of `directory`.
+    /// Creates the factory. Compactions leave their reserve free on the disk of `directory`.
     pub(super) fn new(
         directory: &Path,
-        reserve_bytes: u64,
+        config: &BaseConfig,
+        ingesting: Arc<Mutex<()>>,
         turn: Arc<Turn>,
         pacing: Arc<Pacing>,
     ) -> Compactions {
         Compactions {
             directory: directory.to_owned(),
-            reserve_bytes,
+            config: config.clone(),
+            ingesting,
             turn,
             pacing,
         }
@@ -59,7 +67,10 @@ impl Factory for Compactions {
             turn: Arc::clone(&self.turn),
             directory: self.directory.clone(),
             growing: GrowingTables::new(&self.directory).ok(),
-            reserve_bytes: self.reserve_bytes,
+            config: self.config.clone(),
+            ingesting: Arc::clone(&self.ingesting),
+            merged_bytes: 0,
+            index_bytes: 0,
             pacing: Arc::clone(&self.pacing),
             unlooked_bytes: BYTES_A_LOOK,
         })
@@ -71,7 +82,11 @@ struct Compaction {
     /// Tables to sync while they grow; `None` if they could not be listed. Each table is then synced only
     /// once, at its end.
     growing: Option<GrowingTables>,
-    reserve_bytes: u64,
+    config: BaseConfig,
+    ingesting: Arc<Mutex<()>>,
+    merged_bytes: u64,
+    /// Estimate for the index of a table, which is written at once at its end. It has a key for each block.
+    index_bytes: u64,
     pacing: Arc<Pacing>,
     unlooked_bytes: usize,
     turn: Arc<Turn>,
@@ -80,7 +95,9 @@ struct Compaction {
 impl Compaction {
     /// Fails if there is not enough free disk space.
     fn check(&self) -> io::Result<()> {
-        match free_bytes(&self.directory)? < self.reserve_bytes {
+        let reserves = self.ingesting.try_lock().map_or(RESERVES_BESIDE_A_FLUSH, |_| 1);
+        let reserve_bytes = self.config.compaction_reserve_bytes.saturating_mul(reserves);
+        match free_bytes(&self.directory)?.saturating_sub(self.index_bytes) < reserve_bytes {
             true => Err(io::ErrorKind::StorageFull.into()),
             false => Ok(()),
         }
@@ -99,6 +116,11 @@ impl CompactionFilter for Compaction {
         }
         let bytes = item.key().len() + item.value()?.len();
         self.unlooked_bytes += bytes;
+        self.merged_bytes += bytes as u64;
+        if self.merged_bytes <= self.config.table_size_bytes {
+            let block_bytes = bytes.max(self.config.block_size_bytes as usize);
+            self.index_bytes += (item.key().len() * bytes / block_bytes) as u64;
+        }
         if let Some(growing) = &mut self.growing {
             growing.wrote(bytes)?;
         }

@@ -14,7 +14,7 @@ use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter};
 
 use super::checksums;
 use super::commits::{Commits, Turn};
-use super::compacting::{Compactions, free_bytes};
+use super::compacting::{Compactions, RESERVES_BESIDE_A_FLUSH, free_bytes};
 use super::config::{BaseConfig, Caches, engine_config};
 use super::growing::GrowingTables;
 use super::list;
@@ -67,7 +67,7 @@ struct Shared {
     /// See [`Base::lock_for_update`].
     updating: Mutex<()>,
     /// Allows one ingestion at a time.
-    ingesting: Mutex<()>,
+    ingesting: Arc<Mutex<()>>,
     /// Allows one compaction at a time.
     compacting: Mutex<()>,
     /// Allows one collection of value files at a time.
@@ -178,9 +178,11 @@ impl LsmBase {
         let commits = Arc::new(Commits::of(directory)?);
         let compaction_turn = Arc::new(Turn::new(&commits));
         let pacing = Arc::<Pacing>::default();
+        let ingesting = Arc::default();
         let compactions = Compactions::new(
             directory,
-            config.compaction_reserve_bytes,
+            config,
+            Arc::clone(&ingesting),
             Arc::clone(&compaction_turn),
             Arc::clone(&pacing),
         );
@@ -228,7 +230,7 @@ impl LsmBase {
                 }),
                 refresh: Mutex::new(()),
                 updating: Mutex::new(()),
-                ingesting: Mutex::new(()),
+                ingesting,
                 compacting: Mutex::new(()),
                 collecting: Mutex::new(()),
                 commits,
@@ -436,6 +438,7 @@ impl Base for LsmBase {
         let shared = &*self.shared;
         shared.commits.check_open()?;
         self.merge_what_waits()?;
+        shared.end_tight_compaction()?;
         let ingested = {
             let _one = lock(&shared.ingesting);
             let held = shared.current();
@@ -676,6 +679,23 @@ impl Shared {
             .map_err(engine_error("removing old lists of tables"))
     }
 
+    /// Takes back the space of a compaction that has left too little for an ingestion. Its files could not be removed
+    /// during that.
+    fn end_tight_compaction(&self) -> Result<(), StoreError> {
+        let least = self
+            .compaction_reserve_bytes
+            .saturating_mul(RESERVES_BESIDE_A_FLUSH);
+        if !free_bytes(&self.directory).is_ok_and(|free| free < least) {
+            return Ok(());
+        }
+        if try_lock(&self.compacting).is_none() {
+            // The first lock makes it end.
+            drop((lock(&self.ingesting), lock(&self.compacting)));
+            self.leftovers.store(true, Ordering::Release);
+        }
+        self.remove_leftovers()
+    }
+
     /// Deletes files that no version names, left by failed ingestions and compactions. Their space is needed
     /// most when the disk is full. Does nothing while an ingestion, compaction or collection is running; the
     /// next ingestion tries again.
@@ -686,7 +706,7 @@ impl Shared {
         if !self.leftovers.load(Ordering::Acquire) {
             return Ok(());
         }
-        let writers = [&self.ingesting, &self.compacting, &self.collecting].map(try_lock);
+        let writers = [&*self.ingesting, &self.compacting, &self.collecting].map(try_lock);
         if writers.iter().any(Option::is_none) {
             return Ok(());
         }
