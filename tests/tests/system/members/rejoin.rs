@@ -199,7 +199,7 @@ fn a_lost_majority_forms_no_cluster_and_moves_no_file() {
     damage_log(&data);
     nodes[0].kill9();
     nodes.iter_mut().step_by(2).for_each(Node::start);
-    wait_for_reason(&nodes[2], "no member has answered");
+    wait_for_reason(&nodes[2], "no majority can admit this node");
     wait_for("the wait for n3", Deadline::seconds(GENEROUS), || {
         let output = nodes[0].output();
         output.contains("waiting for peers").then_some(()).ok_or(output)
