@@ -25,7 +25,6 @@ use crate::replica::Hop;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
-
 use crate::store::Outcome;
 use admission::Admission;
 use renewals::Renewals;

@@ -28,7 +28,7 @@ pub(super) fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite
     }
 }
 
-/// Refuses the transactions that name more keys than the disk can delete.
+/// Refuses the transactions without a put that name more keys than the disk can delete.
 fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
     if batch.is_empty() || core.space.most_deleted_bytes().is_none() {
         return;
@@ -40,6 +40,7 @@ fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Ou
         space.most_deleted_bytes().is_some_and(|most| needed > most)
             && is_transaction(encoded)
             && !write.command.only_reads()
+            && !write.command.grows_the_store()
     };
     for write in batch.extract_if(.., is_too_large) {
         out.answer(
