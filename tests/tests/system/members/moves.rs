@@ -220,6 +220,8 @@ impl Site {
             .iter_mut()
             .filter(|former| former.number == new.number);
         namesakes.for_each(switch_off);
+        // Until the leader hears the new machine, the command can succeed for an earlier replacement.
+        wait_for_reason(&new.node, "run: kvctl member");
         // The leader refuses for an election time-out after it has last heard the old machine.
         wait_for("the change", Deadline::seconds(GENEROUS), || {
             match kvctl.run(&["member", verb, new.node.name()]) {
