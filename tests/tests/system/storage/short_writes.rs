@@ -1,4 +1,4 @@
-//! Short writes and interrupted calls, in all files that the server and `kvctl backup` write, lose nothing and do not
+//! Short writes, short reads and interrupted calls, in all files that the server and `kvctl backup` write, lose nothing and do not
 //! look like damage.
 
 use std::fs;
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use raftkv_harness::{Binaries, Cluster, Links, incompressible};
+use serde_json::json;
 
 /// Compiles a library for `LD_PRELOAD`.
 pub(crate) fn compiled(directory: &Path, text: &str) -> PathBuf {
@@ -67,4 +68,60 @@ fn short_and_interrupted_writes_leave_intact_files() {
     restart_and_read(&mut cluster, 200);
     let output = cluster.node(0).output();
     assert!(!output.contains("damaged"), "{}", cluster.node(0).output_tail());
+}
+
+#[test]
+fn short_and_interrupted_reads_of_tables_are_no_damage() {
+    let mut cluster = Cluster::start(1);
+    let (keys, text) = (2000, incompressible(2400));
+    let value = |number: usize| &text[number..][..400];
+    for first in (0..keys).step_by(100) {
+        let put = |number| json!({"put": {"key": format!("k{number:04}"), "value": value(number)}});
+        let body = json!({"then": Vec::from_iter((first..first + 100).map(put))}).to_string();
+        assert_eq!(
+            cluster
+                .node(0)
+                .http()
+                .post("/v1/txn", body.as_bytes())
+                .unwrap()
+                .status,
+            200
+        );
+    }
+    // A backup begins with a flush.
+    assert!(cluster.kvctl().output(&["backup", "-"], b"").status.success());
+    let library = compiled(cluster.directory(), include_str!("short_writes.c"));
+    // Each start empties the cache of blocks.
+    for path in ["/v1/kv?limit=2000", "/v1/kv?limit=2000&reverse=true", ""] {
+        cluster.node_mut(0).kill9();
+        let mut server = Command::new(&Binaries::get().server);
+        server.env("LD_PRELOAD", &library).env("SHORT_READS", "1");
+        cluster.node_mut(0).start_with(server);
+        cluster.wait_until_ready();
+        let mut found = match path {
+            "" => Vec::from_iter(
+                (0..keys)
+                    .step_by(5)
+                    .map(|number| cluster.get(0, &format!("k{number:04}")).body),
+            ),
+            path => cluster.node(0).http().get_path(path).unwrap().body["kvs"]
+                .as_array()
+                .expect(path)
+                .clone(),
+        };
+        found.sort_by_key(|record| record["key"].to_string());
+        let expected = (0..keys).step_by(if path.is_empty() { 5 } else { 1 }).map(value);
+        assert!(
+            found
+                .iter()
+                .map(|record| record["value"].as_str().unwrap())
+                .eq(expected),
+            "{path}"
+        );
+    }
+    assert!(
+        !cluster.node(0).output().contains("damaged"),
+        "{}",
+        cluster.node(0).output_tail()
+    );
 }

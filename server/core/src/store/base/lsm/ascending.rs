@@ -15,6 +15,7 @@ use lsm_tree::table::filter::standard_bloom::{self, StandardBloomFilterReader};
 use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
 use lsm_tree::{CompressionType, InternalValue, SeqNo, Table};
 
+use super::rereading::read_block;
 use super::sparse::SparseWalk;
 use super::tables::{Access, ReadTable, Run};
 
@@ -142,7 +143,7 @@ impl TableWalk {
             return Err(lsm_tree::Error::InvalidHeader("PartitionedTable"));
         }
         let file = File::open(&*table.path)?;
-        let block = |handle| Block::from_file(&file, handle, CompressionType::None);
+        let block = |handle| read_block(&file, handle);
         let filter = match table.pinned_filter_block {
             Some(_) => None,
             None => regions.filter.map(block).transpose()?,
@@ -322,7 +323,7 @@ impl ReadAhead {
             if last == 0 {
                 self.bytes.clear();
                 let handle = BlockHandle::new(BlockOffset(offset), wanted[0].size);
-                return Block::from_file(file, handle, CompressionType::None);
+                return read_block(file, handle);
             }
             self.fill(file, offset, wanted[last].end())?;
         }

@@ -18,9 +18,10 @@ use super::compacting::{Compactions, RESERVES_BESIDE_A_FLUSH, free_bytes};
 use super::config::{BaseConfig, Caches, engine_config};
 use super::growing::GrowingTables;
 use super::list;
+use super::rereading::repeated;
 use super::separating::Separated;
 use super::tables;
-use super::tombstones::{Pacing, RowStatistics};
+use super::tombstones::{MOST_COPIED_BYTES, Pacing, RowStatistics};
 use super::value_files::ValueDirectory;
 use super::value_folder::RealFolder;
 use super::verifying;
@@ -145,7 +146,9 @@ fn is_unreadable(action: &str, error: &io::Error) -> bool {
     let is_invalid = matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || is_corrupt(error);
     match action.split(' ').next() {
         Some("reading" | "iterating") => is_invalid || is_disk_fault(error),
-        Some("opening" | "compacting") => is_invalid,
+        Some("opening") => is_invalid,
+        // Its inputs were just verified, so this was a short read of its result.
+        Some("compacting") => is_invalid && error.kind() != UnexpectedEof,
         _ => false,
     }
 }
@@ -187,10 +190,14 @@ impl LsmBase {
             Arc::clone(&pacing),
         );
         let caches = Caches::new(config);
-        let tree = engine_config(directory, config, &next_number, &caches)
-            .with_compaction_filter_factory(Some(Arc::new(compactions)))
-            .open()
-            .map_err(engine_error("opening"))?;
+        let compactions = Arc::new(compactions);
+        let open = || {
+            let config = engine_config(directory, config, &next_number, &caches);
+            config
+                .with_compaction_filter_factory(Some(compactions.clone()))
+                .open()
+        };
+        let tree = repeated(open).map_err(engine_error("opening"))?;
         next_number.set(
             tree.get_highest_persisted_seqno()
                 .map_or(0, |highest| highest + 1),

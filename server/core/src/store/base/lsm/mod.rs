@@ -44,6 +44,7 @@
 //! view.rs        LsmView: a fixed version, with lookups and iterators
 //! tables.rs      tables for readers, with as many indexes and filters in memory as fit
 //! sparse.rs      tables whose index does not fit in memory
+//! rereading.rs   repetition of short and interrupted reads
 //! rows.rs        rows of a range, merged from all runs
 //! keys.rs        scan of keys without allocations, for counts
 //! ascending.rs   lookups of many ascending keys
@@ -72,6 +73,7 @@ mod growing;
 mod keys;
 mod list;
 mod readable;
+mod rereading;
 mod rows;
 pub(super) mod separating;
 mod sparse;

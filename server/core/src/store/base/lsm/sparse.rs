@@ -17,8 +17,9 @@ use std::sync::{Arc, OnceLock};
 use lsm_tree::table::data_block::DataBlockParsedItem;
 use lsm_tree::table::filter::standard_bloom::StandardBloomFilterReader;
 use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
-use lsm_tree::{CompressionType, GlobalTableId, InternalValue, SeqNo, Slice, Table};
+use lsm_tree::{GlobalTableId, InternalValue, SeqNo, Slice, Table};
 
+use super::rereading::read_block;
 use super::rows::Bounds;
 use super::tables::Shared;
 
@@ -66,7 +67,7 @@ impl SparseTable {
         if regions.index.is_some() {
             return Err(lsm_tree::Error::InvalidHeader("PartitionedTable"));
         }
-        let read = |handle| Block::from_file(&*self.file()?, handle, CompressionType::None);
+        let read = |handle| read_block(&*self.file()?, handle);
         let mut index = SparseIndex::new(
             &IndexBlock::new(read(regions.tli)?),
             self.table.metadata.key_range.min(),
@@ -95,11 +96,7 @@ impl SparseTable {
         if let Some(block) = cache.get_block(self.id, offset) {
             return Ok(DataBlock::new(block));
         }
-        let block = Block::from_file(
-            &*self.file()?,
-            BlockHandle::new(offset, size),
-            CompressionType::None,
-        )?;
+        let block = read_block(&*self.file()?, BlockHandle::new(offset, size))?;
         cache.insert_block(self.id, offset, block.clone());
         Ok(DataBlock::new(block))
     }

@@ -9,6 +9,7 @@ use lsm_tree::{Checksum, Table};
 use super::config::{BaseConfig, Caches};
 use super::engine::{LsmBase, TABLES};
 use super::list::{self, Named};
+use super::rereading::repeated;
 use super::tables::{self, table_error};
 use super::value_files::ValueDirectory;
 use super::value_folder::RealFolder;
@@ -101,16 +102,18 @@ fn refuse_foreign_entries(directory: &Path, version: Option<u64>) -> Result<(), 
 
 fn open_table(directory: &Path, named: &Named, shared: &tables::Shared) -> Result<Table, StoreError> {
     let path = directory.join(TABLES).join(named.number.to_string());
-    let opened = Table::recover(
-        path.clone(),
-        Checksum::from_raw(named.checksum),
-        named.sequence_number,
-        shared.tree,
-        Arc::clone(&shared.caches.blocks),
-        Some(Arc::clone(&shared.caches.files)),
-        false,
-        false,
-    );
+    let opened = repeated(|| {
+        Table::recover(
+            path.clone(),
+            Checksum::from_raw(named.checksum),
+            named.sequence_number,
+            shared.tree,
+            Arc::clone(&shared.caches.blocks),
+            Some(Arc::clone(&shared.caches.files)),
+            false,
+            false,
+        )
+    });
     let table = opened.map_err(|error| table_error(&path, error))?;
     if table.id() != named.number {
         return Err(StoreError::Damaged {

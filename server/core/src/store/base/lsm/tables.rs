@@ -20,6 +20,7 @@ use lsm_tree::{BoxedIterator, InternalValue, SeqNo, Table, TreeId};
 
 use super::config::Caches;
 use super::engine::carried;
+use super::rereading::{Resuming, repeated};
 use super::rows::Bounds;
 use super::sparse::{SparseRows, SparseTable};
 use super::verifying::Unverified;
@@ -70,16 +71,18 @@ impl ReadTable {
     fn new(table: &Table, shared: &Arc<Shared>, is_whole: bool) -> lsm_tree::Result<ReadTable> {
         let sparse = Arc::new(SparseTable::new(table.clone(), Arc::clone(shared)));
         let access = match is_whole {
-            true => Access::Whole(Table::recover(
-                table.path.to_path_buf(),
-                table.checksum(),
-                table.global_seqno(),
-                shared.tree,
-                Arc::clone(&shared.caches.blocks),
-                Some(Arc::clone(&shared.caches.files)),
-                true,
-                true,
-            )?),
+            true => Access::Whole(repeated(|| {
+                Table::recover(
+                    table.path.to_path_buf(),
+                    table.checksum(),
+                    table.global_seqno(),
+                    shared.tree,
+                    Arc::clone(&shared.caches.blocks),
+                    Some(Arc::clone(&shared.caches.files)),
+                    true,
+                    true,
+                )
+            })?),
             false => Access::Sparse(Arc::clone(&sparse)),
         };
         Ok(ReadTable {
@@ -126,7 +129,7 @@ impl ReadTable {
     /// Row of `key`; `hash` is the hash of the key.
     pub(super) fn get(&self, key: &[u8], hash: u64) -> lsm_tree::Result<Option<InternalValue>> {
         let row = match &self.access {
-            Access::Whole(table) => table.get(key, ALL, hash),
+            Access::Whole(table) => repeated(|| table.get(key, ALL, hash)),
             Access::Sparse(table) => table.get(key, hash),
         };
         row.map_err(|error| carried(table_error(&self.table.path, error)))
@@ -137,7 +140,10 @@ impl ReadTable {
         let path = Arc::clone(&self.table.path);
         let named = move |row: lsm_tree::Result<_>| row.map_err(|error| carried(table_error(&path, error)));
         match &self.access {
-            Access::Whole(table) => Box::new(table.range(bounds.clone()).map(named)),
+            Access::Whole(table) => {
+                let (table, bounds) = (table.clone(), bounds.clone());
+                Box::new(Resuming::new(move || table.range(bounds.clone())).map(named))
+            }
             Access::Sparse(table) => Box::new(SparseRows::new(Arc::clone(table), bounds.clone()).map(named)),
         }
     }

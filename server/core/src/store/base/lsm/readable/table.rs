@@ -3,6 +3,7 @@
 //! Data blocks are contiguous from the start of the file. Each has a header with its type and length, and both
 //! have checksums. So the index, the filter and the end of a table are needed only if a data block is damaged too.
 
+use super::super::rereading::read_block;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -10,11 +11,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use lsm_tree::SeqNo;
 use lsm_tree::coding::Decode as _;
 use lsm_tree::table::block::{BlockType, Header};
 use lsm_tree::table::filter::standard_bloom::{Builder, StandardBloomFilterReader};
 use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
-use lsm_tree::{CompressionType, SeqNo};
 use raftkv_protocol::KeySpan;
 
 use crate::store::base::VALUES;
@@ -261,7 +262,7 @@ fn block_bytes(header: Header) -> u64 {
 pub(super) fn block_at(file: &File, offset: u64) -> Option<(Block, u64)> {
     let bytes = block_bytes(header_at(file, offset)?);
     let handle = BlockHandle::new(BlockOffset(offset), bytes.try_into().ok()?);
-    let block = Block::from_file(file, handle, CompressionType::None).ok()?;
+    let block = read_block(file, handle).ok()?;
     Some((block, offset + bytes))
 }
 
