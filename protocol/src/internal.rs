@@ -13,7 +13,8 @@ pub use crate::command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
 pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
 pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
-pub use pieces::{FoundRows, PIECES, Pieces, WantedRows};
+pub use pieces::{Flush, FoundRows, PIECES, Pieces, WantedRows};
+pub use placement::{Placement, Sites};
 pub use reason::Reason;
 pub use statement::{Account, Condition, Occasion, Residence, STATEMENTS, Statement, StopCause};
 

@@ -21,11 +21,20 @@ pub struct Pieces<T> {
     pub rows: T,
 }
 
+/// What shows whether two flushed states have equal leases, users and other tables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Flush {
+    /// The last entry of the state.
+    pub index: u64,
+    /// A digest of each table, if it is known.
+    pub digests: Vec<Option<u128>>,
+}
+
 /// The rows that a flushed state lacks. Their keys are those of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WantedRows {
-    /// The last entry of that state.
-    pub index: u64,
+    /// That state.
+    pub flush: Flush,
     /// Its revision.
     pub revision: Revision,
     /// The ranges, ascending.
@@ -35,8 +44,8 @@ pub struct WantedRows {
 /// The intact rows of another flushed state, in the first of the wanted ranges.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FoundRows {
-    /// The entry as of which the rows other than records hold.
-    pub index: u64,
+    /// The state in which the rows other than records hold.
+    pub flush: Flush,
     /// The revision at which the records hold. It is not above the wanted one.
     pub revision: Revision,
     /// The rows, ascending; `None`: the row does not exist. Each record has its value.

@@ -143,13 +143,17 @@ fn pieces<T>(rows: T) -> Box<Pieces<T>> {
 
 #[test]
 fn pieces_keep_their_bytes_and_go_only_to_a_node_with_their_feature() {
-    let wanted = WantedRows {
+    let flush = raftkv_protocol::internal::Flush {
         index: 3,
+        digests: vec![None, Some(4)],
+    };
+    let wanted = WantedRows {
+        flush: flush.clone(),
         revision: Revision(2),
         spans: vec![KeySpan::one(b"k")],
     };
     let found = FoundRows {
-        index: 3,
+        flush,
         revision: Revision(2),
         rows: vec![("k".into(), Some("v".into()))],
         complete: Vec::new(),
@@ -158,11 +162,11 @@ fn pieces_keep_their_bytes_and_go_only_to_a_node_with_their_feature() {
     let golden: [(_, &[u8]); 2] = [
         (
             NodeMessage::AskPieces(pieces(wanted)),
-            b"\x05\x07\x09\x03\x02\x01\x01k\x01\x02k\0",
+            b"\x05\x07\x09\x03\x02\0\x01\x04\x02\x01\x01k\x01\x02k\0",
         ),
         (
             NodeMessage::Pieces(pieces(Some(found))),
-            b"\x05\x07\x09\x01\x03\x02\x01\x01k\x01\x01v\0\x01l",
+            b"\x05\x07\x09\x01\x03\x02\0\x01\x04\x02\x01\x01k\x01\x01v\0\x01l",
         ),
     ];
     for (message, fields) in golden {

@@ -81,6 +81,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a node serves again before it has all lost values (R124)",
     ),
     (
+        "tables_of_any_flush_fit",
+        "a state takes the leases of a flush at which they were others (R123)",
+    ),
+    (
         "recovery_counts_from_one_again",
         "the log of a recovered cluster begins at index 1 again",
     ),

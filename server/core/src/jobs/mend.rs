@@ -17,7 +17,7 @@ use crate::membership::Membership;
 use crate::recovery::{RecoveryError, Remains};
 use crate::store::base::{Base, BaseView};
 use crate::store::salvage::{Flushed, Lacks, Readable};
-use crate::store::snapshot::Builder;
+use crate::store::snapshot::{Builder, digests_of};
 use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store, flush_metadata_in, make_current};
 
 /// A version of the open store.
@@ -49,6 +49,7 @@ impl<D: Directory> Open<D> {
             base: Readable::Open(&self.view),
             history: Some(self.files.history.view()),
             metadata: &self.metadata,
+            digests: digests_of(&self.files.disk, self.files.number, &self.metadata),
         }
     }
 }
@@ -198,28 +199,39 @@ impl<D: Directory> Mender<D> {
 
     /// Completes the mend, or says what it lacks. The member that was asked last has stopped at the key `next`.
     fn next_step(&mut self, next: Option<&Bytes>, place: Place) -> Result<Mended, StoreError> {
-        let of_patch = self
-            .patch
-            .as_ref()
-            .map(|(open, lacks)| (Some(&open.metadata), lacks));
-        let of_files = self
-            .unopened
-            .as_ref()
-            .and_then(|it| Some((it.remains.metadata(), it.lacks.as_ref()?)));
-        let Some((metadata, lacks)) = of_patch.or(of_files) else {
+        let requests = |wanted: &dyn Fn(&Bytes) -> Option<WantedRows>| {
+            Some((wanted(&Bytes::new())?, next.and_then(wanted)))
+        };
+        let of_patch = self.patch.as_ref().map(|(open, lacks)| {
+            let own = open.flushed();
+            (
+                Some(&open.metadata),
+                lacks,
+                requests(&|from| lacks.wanted(&own, from)),
+            )
+        });
+        let of_files = self.unopened.as_ref().and_then(|it| {
+            let (own, lacks) = (it.remains.flushed(), it.lacks.as_ref()?);
+            Some((
+                it.remains.metadata(),
+                lacks,
+                requests(&|from| lacks.wanted(own.as_ref()?, from)),
+            ))
+        });
+        let Some((metadata, lacks, requests)) = of_patch.or(of_files) else {
             return Ok(Mended::Failed("its files have changed meanwhile".to_owned()));
         };
-        let wanted = |from: &Bytes| lacks.wanted(metadata?, from);
+
         if let Err(why) = lacks.check_size() {
             (self.patch, self.unopened) = (None, None);
             return Ok(Mended::Failed(why));
         }
-        if let Some(first) = wanted(&Bytes::new())
+        if let Some((first, rest)) = requests
             && !mutant("mend_ends_with_lacking_values")
         {
             return Ok(Mended::Lacks(Lacking {
                 first,
-                rest: next.and_then(wanted),
+                rest,
                 count: lacks.count(),
                 names: lacks.names(),
             }));

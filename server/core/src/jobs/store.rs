@@ -10,7 +10,7 @@ use crate::log::LogReader;
 use crate::replica::WarningKind;
 use crate::store::base::Base;
 use crate::store::history::History;
-use crate::store::snapshot::copy_metadata;
+use crate::store::snapshot::copy_flush;
 use crate::store::{
     ImmutableMemtable, MemtableNumber, PageJob, PageReader, ScrubJob, StoreError, StoreNumber, flush_memtable,
 };
@@ -45,7 +45,7 @@ impl<D: Directory> StoreFiles<D> {
         let memtable = immutable.number();
         let images = self.history.image_writer(memtable, most_image_bytes)?;
         let report = flush_memtable(immutable, &self.base, images, rest)?;
-        copy_metadata(&self.disk, self.number, immutable.flush_metadata())?;
+        copy_flush(&self.disk, (self.number, &self.base), immutable.flush_metadata())?;
         self.history.finish_repair(&self.base)?;
         tracing::debug!(
             memtable = memtable.0,

@@ -38,7 +38,7 @@ pub(super) enum Identity {
     Missing,
     Intact,
     Damaged,
-    /// The file is damaged, but an intact log names its owner, who has the name of this node.
+    /// The file is damaged or missing, but an intact log names its owner, who has the name of this node.
     InTheLog(NodeId),
     /// The node has learned that it has less than it has promised.
     GivenUp,

@@ -14,7 +14,7 @@ use crate::log::Log;
 use crate::replica::{DamagedFiles, Restored, RestoredLog, RestoredState};
 use crate::store::base::Base;
 use crate::store::history::History;
-use crate::store::snapshot::{copy_metadata, metadata_copies, remove_history_of};
+use crate::store::snapshot::{copy_flush, metadata_copies, remove_history_of};
 use crate::store::{FlushMetadata, StoreNumber, flush_metadata_in, tables_in};
 
 /// The files on which a node runs.
@@ -130,7 +130,7 @@ pub(super) fn whole<D: Directory>(
     let tidied = remove_leftovers(directory, &survey, store, |other| other != store).and_then(|()| {
         flushed
             .filter(|_| may_repair)
-            .map_or(Ok(()), |flushed| renew_copy(directory, store, flushed))
+            .map_or(Ok(()), |flushed| renew_copy(directory, (store, &base), flushed))
     });
     if let Err(error) = tidied {
         tracing::warn!(
@@ -302,9 +302,13 @@ fn remove_leftovers<D: Directory>(
 }
 
 /// Copies the flush metadata, which an earlier release or a crash has left uncopied.
-fn renew_copy<D: Directory>(directory: &D, store: StoreNumber, flushed: &FlushMetadata) -> Result<(), Fault> {
+fn renew_copy<D: Directory>(
+    directory: &D,
+    store: (StoreNumber, &D::Base),
+    flushed: &FlushMetadata,
+) -> Result<(), Fault> {
     if !metadata_copies(directory.disk())?.contains(flushed) {
-        copy_metadata(directory.disk(), store, flushed)?;
+        copy_flush(directory.disk(), store, flushed)?;
     }
     Ok(())
 }

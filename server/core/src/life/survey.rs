@@ -170,7 +170,7 @@ impl<D: Directory> Survey<D> {
             }
             Some(None) if self.entries.iter().any(|name| is_segment(name)) => {
                 self.faults.push(IdentityError::LogWithoutIdentity.into());
-                Identity::Damaged
+                owner_of_intact_log(disk, settings).map_or(Identity::Damaged, Identity::InTheLog)
             }
             Some(None) => Identity::Missing,
             Some(Some((identity, found))) if found != settings.name => {

@@ -51,7 +51,7 @@ use crate::membership::Membership;
 use crate::store::base::{Base, LsmView, ReadableBase};
 use crate::store::history::History;
 use crate::store::salvage::{Flushed, Lacks, Loss, Readable, Salvage, Verdict, certain_metadata, rebuild};
-use crate::store::snapshot::{Builder, current_copy, first_metadata, remove_history_of};
+use crate::store::snapshot::{Builder, current_copy, digests_of, first_metadata, remove_history_of};
 use crate::store::{
     FlushMetadata, Store, StoreConfig, StoreError, StoreNumber, StoredConfiguration, flush_metadata_in,
     rewrite_flush_metadata, tables_in,
@@ -182,10 +182,7 @@ impl<D: Disk> Remains<D> {
         let others = all.iter().filter(|other| !std::ptr::eq(*other, self));
         for other in others.filter_map(Remains::flushed) {
             let mut from = Bytes::new();
-            while let Some(Ok(found)) = lacks
-                .wanted(own.metadata, &from)
-                .map(|wanted| other.read(&wanted))
-            {
+            while let Some(Ok(found)) = lacks.wanted(&own, &from).map(|wanted| other.read(&wanted)) {
                 lacks.take(&own, &found);
                 from = found.next;
             }
@@ -217,6 +214,9 @@ impl<D: Disk> Remains<D> {
         Some(Flushed {
             base: Readable::Unopened(&self.base),
             history: store.and_then(|(disk, store)| History::view_unopened(disk, *store, metadata).ok()),
+            digests: store
+                .map(|(disk, store)| digests_of(disk, *store, metadata))
+                .unwrap_or_default(),
             metadata,
         })
     }

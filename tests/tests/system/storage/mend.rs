@@ -3,7 +3,7 @@
 //! `MEND_ROUNDS` sets the number of rounds with flipped bytes, `MEND_SEED` the first one, and `MEND_MIB` the size of the data
 //! in the timed test.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,6 +17,8 @@ use super::refetch::{LARGE_BYTES, LARGE_KEYS, Scene, deadline, flip, remove_hist
 
 const KEYS: usize = 240;
 const SMALL_BYTES: usize = 300;
+/// Largest distance between two keys of one table whose values are in it.
+const BETWEEN_VALUES: usize = 20;
 /// Limit for the memory of a node at any size of the data, in KiB.
 const MOST_MEMORY_KIB: u64 = 2 << 20;
 
@@ -254,8 +256,54 @@ fn copy(from: &Path, to: &Path) {
     );
 }
 
-/// Flips up to ten bytes in the tables, values, history, flushed log and small files of a node.
-fn flip_bytes(scene: &Scene, node: usize, random: &mut fastrand::Rng) {
+/// The keys whose records a flip at this place of an intact table or value file can cost. It is judged from the bytes
+/// alone, and may be too many.
+fn endangered(path: &Path, at: usize, all: &Keys) -> BTreeSet<String> {
+    let bytes = fs::read(path).expect("the file exists");
+    let is_table = path.parent().is_some_and(|folder| folder.ends_with("tables"));
+    let is_start = |at: &usize| bytes[*at..].starts_with(b"LSM\x03");
+    let around = match is_table {
+        true => {
+            (0..=at).rfind(is_start).unwrap_or(0)..(at + 1..bytes.len()).find(is_start).unwrap_or(bytes.len())
+        }
+        false => at.saturating_sub(100)..bytes.len().min(at + 100),
+    };
+    let around = String::from_utf8_lossy(&bytes[around]);
+    if !is_table {
+        let pieces = Vec::from_iter(
+            around
+                .as_bytes()
+                .chunks_exact(20)
+                .filter_map(|piece| str::from_utf8(piece).ok()),
+        );
+        let has_a_piece = |value: &String| pieces.iter().any(|piece| value.contains(piece));
+        let near = all
+            .iter()
+            .filter(|(_, value)| value.as_ref().is_some_and(has_a_piece));
+        return near.map(|(key, _)| key.clone()).collect();
+    }
+    let generations = [keys(0), keys(1)];
+    let values = generations
+        .iter()
+        .flat_map(|keys| keys.values().flatten().enumerate());
+    let inside = Vec::from_iter(
+        values
+            .filter(|(_, value)| around.contains(*value))
+            .map(|(number, _)| number),
+    );
+    // A block also has tombstones and pointers, which reach to the next value on each side.
+    match inside.iter().min().zip(inside.iter().max()) {
+        Some((first, last)) if last + BETWEEN_VALUES < KEYS => (first.saturating_sub(BETWEEN_VALUES)
+            ..=last + BETWEEN_VALUES)
+            .map(|number| format!("k{number:03}"))
+            .collect(),
+        _ => all.keys().cloned().collect(),
+    }
+}
+
+/// Flips up to ten bytes in the tables, values, history, flushed log and small files of a node. Returns the keys of which
+/// it may have no intact record any more.
+fn flip_bytes(scene: &Scene, node: usize, all: &Keys, random: &mut fastrand::Rng) -> BTreeSet<String> {
     let files_in = |folder: PathBuf| {
         let mut files = Vec::from_iter(
             fs::read_dir(folder)
@@ -286,12 +334,41 @@ fn flip_bytes(scene: &Scene, node: usize, random: &mut fastrand::Rng) {
             scene.cluster.data_directory(node).join("identity"),
         ],
     ];
+    let (mut flips, mut doubtful) = (Vec::new(), BTreeSet::new());
     for _ in 0..random.usize(1..=10) {
-        let kind = &kinds[random.usize(..kinds.len())];
-        if let Some(file) = random.choice(kind) {
-            let length = fs::metadata(file).expect("the file exists").len();
-            flip_at(file, random.u64(..length)).expect("the file is writable");
+        let kind = random.usize(..kinds.len());
+        if let Some(file) = random.choice(&kinds[kind]) {
+            let at = random.u64(..fs::metadata(file).expect("the file exists").len());
+            doubtful.extend(
+                (kind < 2)
+                    .then(|| endangered(file, at as usize, all))
+                    .into_iter()
+                    .flatten(),
+            );
+            flips.push((file, at));
         }
+    }
+    flips
+        .into_iter()
+        .for_each(|(file, at)| flip_at(file, at).expect("the file is writable"));
+    doubtful
+}
+
+#[test]
+fn users_and_leases_return_from_a_member_that_lags_beyond_the_logs() {
+    let (mut scene, keys) = with_a_lagging_member();
+    for node in 0..2 {
+        flip(&scene.base(node).join("tables"), "root");
+        fs::remove_file(scene.cluster.data_directory(node).join("identity")).unwrap();
+    }
+    scene.cluster.start_all();
+    for node in 0..3 {
+        assert!(
+            serves(&scene, node, &keys, deadline()),
+            "{}",
+            scene.cluster.node(0).output_tail()
+        );
+        assert_eq!(get(&scene.cluster.url(node, "/get?key=leased")).status, 401);
     }
 }
 
@@ -304,27 +381,33 @@ fn flipped_bytes_on_all_nodes_cost_only_records_that_are_intact_nowhere() {
     let first = size("MEND_SEED", 0);
     for round in first..first + size("MEND_ROUNDS", 2) {
         let mut random = fastrand::Rng::with_seed(round as u64);
-        for node in 0..3 {
+        let doubtful = [0, 1, 2].map(|node| {
             copy(&intact[node], &directories[node]);
-            flip_bytes(&scene, node, &mut random);
-        }
+            flip_bytes(&scene, node, &keys, &mut random)
+        });
+        // The lagging member has only some of the records, so it does not count.
+        let endangered = &doubtful[0] & &doubtful[1];
         let (start, until) = (Instant::now(), Deadline::seconds(45));
         scene.cluster.start_all();
         let has_returned = (0..3).all(|node| serves(&scene, node, &keys, until));
         println!(
-            "round {round}: returned: {has_returned}, after {:?}",
+            "round {round}: {} keys endangered; returned: {has_returned}, after {:?}",
+            endangered.len(),
             start.elapsed()
         );
         scene.cluster.kill9_all();
         if !has_returned {
+            let logs = Vec::from_iter(scene.cluster.nodes().iter().map(|node| node.output_tail()));
+            assert!(!endangered.is_empty(), "round {round}: {}", logs.join("\n\n"));
             let [first, second, third] = directories.each_ref().map(|path| path.to_str().unwrap());
             let flags = ["--new-cluster", "--salvage", "--with", second, "--with", third];
             let summary = ok(recover(Path::new(first), &flags));
             let folders = fs::read_dir(first).unwrap().flatten();
-            let mut lists = folders.flat_map(|folder| fs::read(folder.path().join("lost.txt")));
-            let logs = Vec::from_iter(scene.cluster.nodes().iter().map(|node| node.output_tail()));
+            let lost = folders
+                .flat_map(|folder| fs::read(folder.path().join("lost.txt")))
+                .flatten();
             assert!(
-                lists.any(|lost| !lost.is_empty()),
+                lost.count() > 0,
                 "round {round}: {summary}\n{}",
                 logs.join("\n\n")
             );

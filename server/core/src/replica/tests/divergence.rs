@@ -128,7 +128,7 @@ fn r123_a_node_in_quarantine_sends_no_pieces() {
             from: cluster.node(asking).identity(),
             number: 1,
             rows: WantedRows {
-                index: 1,
+                flush: Default::default(),
                 revision: Revision(1),
                 spans: Vec::new(),
             },

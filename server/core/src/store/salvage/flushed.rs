@@ -1,15 +1,17 @@
 //! The intact rows of a flushed state, for a node that lacks them (R123).
 //!
 //! Nodes flush at different entries. History bridges that for records: of two nodes, the one with the later flush knows
-//! which keys have changed in between. The other replicated rows have no history, so they need equal flushes.
+//! which keys have changed in between. The other replicated rows have no history, so their table must be equal in
+//! both flushes (`digests.rs`).
 
 use std::iter::Peekable;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{FoundRows, WantedRows};
+use raftkv_protocol::internal::{Flush, FoundRows, WantedRows};
 use raftkv_protocol::{KeySpan, Revision, key_after};
 use raftkv_raft::simulation::planted;
 
+use super::digests;
 use super::spans::{self, is_record};
 use crate::disk::DiskFile;
 use crate::store::base::{BaseView, ReadableBase, ReadableRow};
@@ -81,6 +83,8 @@ pub(crate) struct Flushed<'b, V, F> {
     /// `None`: it cannot be read.
     pub(crate) history: Option<HistoryView<F>>,
     pub(crate) metadata: &'b FlushMetadata,
+    /// Empty if they were not stored.
+    pub(crate) digests: Vec<Option<u128>>,
 }
 
 /// A key that the store has, or that has changed since some revision.
@@ -94,6 +98,13 @@ pub(super) struct Met {
 pub(super) type State = Option<Option<Bytes>>;
 
 impl<V: BaseView, F: DiskFile> Flushed<'_, V, F> {
+    pub(super) fn flush(&self) -> Flush {
+        Flush {
+            index: self.metadata.applied.index.get(),
+            digests: self.digests.clone(),
+        }
+    }
+
     /// The first intact rows in the wanted ranges.
     pub(crate) fn read(&self, wanted: &WantedRows) -> Result<FoundRows, StoreError> {
         let revision = self.metadata.revision.min(wanted.revision);
@@ -111,7 +122,7 @@ impl<V: BaseView, F: DiskFile> Flushed<'_, V, F> {
 
     fn read_with(&self, wanted: &WantedRows, knows_changes: bool) -> Result<FoundRows, StoreError> {
         let mut found = FoundRows {
-            index: self.metadata.applied.index.get(),
+            flush: self.flush(),
             revision: self.metadata.revision.min(wanted.revision),
             rows: Vec::new(),
             complete: Vec::new(),
@@ -126,12 +137,7 @@ impl<V: BaseView, F: DiskFile> Flushed<'_, V, F> {
         } else {
             self.metadata.revision
         };
-        let (replicated, holes) = (spans::replicated(), self.base.holes());
-        let kinds = &replicated[..if found.index == wanted.index {
-            replicated.len()
-        } else {
-            1
-        }];
+        let (kinds, holes) = (digests::shared(&found.flush, &wanted.flush), self.base.holes());
         let mut bytes = 0;
         for mut span in kinds.iter().flat_map(|kind| spans::within(&wanted.spans, kind)) {
             let mut unknown = Vec::from_iter(spans::within(&holes, &span));

@@ -7,6 +7,7 @@ use raftkv_protocol::KeySpan;
 use raftkv_protocol::internal::{FoundRows, WantedRows};
 use raftkv_raft::simulation::{buggify, mark, mutant};
 
+use super::digests;
 use super::flushed::{Flushed, Readable, encoded, extent};
 use super::spans::{self, is_record};
 use crate::disk::{Disk, DiskFile};
@@ -50,15 +51,11 @@ impl Lacks {
         own: &Flushed<'_, V, F>,
         suspects: Option<&BTreeSet<Bytes>>,
     ) -> Result<Lacks, StoreError> {
-        let (replicated, holes) = (spans::replicated(), own.base.holes());
-        let mut lacks = Lacks {
-            holes: replicated
-                .iter()
-                .flat_map(|kind| spans::within(&holes, kind))
-                .collect(),
-            ..Lacks::default()
-        };
-        for row in own.base.rows(&replicated[0])? {
+        let holes = own.base.holes();
+        let mut lacks = Lacks::default();
+        spans::replicated().for_each(|kind| lacks.holes.extend(spans::within(&holes, &kind)));
+        lacks.take_whole_tables(own);
+        for row in own.base.rows(&spans::records())? {
             let row = row?;
             let Some(record) = row
                 .value
@@ -93,6 +90,30 @@ impl Lacks {
             }
         }
         Ok(lacks)
+    }
+
+    /// Closes the holes that hide no current row of their table: its certain rows have its digest.
+    fn take_whole_tables<V: BaseView, F: DiskFile>(&mut self, own: &Flushed<'_, V, F>) {
+        for (table, digest) in spans::tables().zip(&own.digests) {
+            let is_doubtful = digest.is_some() && spans::within(&self.holes, &table).next().is_some();
+            let Some(Ok(rows)) = is_doubtful.then(|| own.base.rows(&table)) else {
+                continue;
+            };
+            let certain = rows
+                .flatten()
+                .filter(|row| row.is_certain)
+                .filter_map(|row| Some((row.key, row.value?)));
+            if digests::of_rows(certain.map(Some)) == *digest {
+                let found = FoundRows {
+                    flush: own.flush(),
+                    revision: own.metadata.revision,
+                    rows: Vec::new(),
+                    complete: vec![table],
+                    next: Bytes::new(),
+                };
+                self.take(own, &found);
+            }
+        }
     }
 
     fn reserve(&mut self, bytes: usize) -> bool {
@@ -147,7 +168,11 @@ impl Lacks {
     }
 
     /// The request for the first unknown rows from the key `from` on; `None` if there are none.
-    pub(crate) fn wanted(&self, own: &FlushMetadata, from: &Bytes) -> Option<WantedRows> {
+    pub(crate) fn wanted<V: BaseView, F: DiskFile>(
+        &self,
+        own: &Flushed<'_, V, F>,
+        from: &Bytes,
+    ) -> Option<WantedRows> {
         let rest = KeySpan {
             from: from.clone(),
             to: None,
@@ -158,8 +183,8 @@ impl Lacks {
         spans.sort_by(|one, other| one.from.cmp(&other.from));
         spans.truncate(SPANS_A_REQUEST);
         (!spans.is_empty()).then(|| WantedRows {
-            index: own.applied.index.get(),
-            revision: own.revision,
+            flush: own.flush(),
+            revision: own.metadata.revision,
             spans: KeySpan::joined(spans),
         })
     }
@@ -175,9 +200,10 @@ impl Lacks {
                 self.cure(key.clone(), theirs.value);
             }
         }
-        let fits = |hole: &KeySpan| match is_record(&hole.from) {
-            true => own.knows_changes_after(found.revision),
-            false => found.index == own.metadata.applied.index.get(),
+        let shared = digests::shared(&own.flush(), &found.flush);
+        let fits = |hole: &KeySpan| {
+            spans::contains(&shared, &hole.from)
+                && (!is_record(&hole.from) || own.knows_changes_after(found.revision))
         };
         let Some(extent) = extent(found) else { return };
         for hole in Vec::from_iter(spans::within(&self.holes, &extent).filter(fits)) {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftkv_protocol::KeySpan;
 
 use crate::store::records::rows::{
-    self, ATTACHED, AUTH, LEASES, RECORDS, SESSIONS, SUMMARY_ROW, VALUE_LISTS,
+    self, ATTACHED, AUTH, BATCHES, COMPACTIONS_ROW, HOLD, LEASES, RECORDS, SESSIONS, SUMMARY_ROW, VALUE_LISTS,
 };
 
 pub(super) fn between(from: &[u8], to: &[u8]) -> KeySpan {
@@ -14,15 +14,26 @@ pub(super) fn between(from: &[u8], to: &[u8]) -> KeySpan {
     }
 }
 
-/// The rows that are equal on all nodes at one entry: the records first, and then the replicated tables. All other
-/// rows follow from these, or belong to one node.
-pub(super) fn replicated() -> [KeySpan; 4] {
-    [
-        between(&[RECORDS], rows::RECORDS_END),
-        between(&[LEASES], &[ATTACHED]),
-        between(&[SESSIONS], SUMMARY_ROW),
-        between(&[AUTH], &[VALUE_LISTS]),
-    ]
+pub(super) fn records() -> KeySpan {
+    between(&[RECORDS], rows::RECORDS_END)
+}
+
+/// The rows of each replicated table, ascending. Stored digests have this order.
+pub(super) fn tables() -> impl Iterator<Item = KeySpan> {
+    let bounds: [(&[u8], &[u8]); 6] = [
+        (&[LEASES], &[ATTACHED]),
+        (&[SESSIONS], COMPACTIONS_ROW),
+        (COMPACTIONS_ROW, SUMMARY_ROW),
+        (&[AUTH], &[HOLD]),
+        (&[HOLD], &[BATCHES]),
+        (&[BATCHES], &[VALUE_LISTS]),
+    ];
+    bounds.into_iter().map(|(from, to)| between(from, to))
+}
+
+/// The rows that are equal on all nodes at one entry. All other rows follow from these, or belong to one node.
+pub(super) fn replicated() -> impl Iterator<Item = KeySpan> {
+    [records()].into_iter().chain(tables())
 }
 
 pub(super) fn is_record(key: &[u8]) -> bool {

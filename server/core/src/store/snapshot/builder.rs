@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use raftkv_protocol::Revision;
 use raftkv_raft::{EntryId, Index, Term};
 
-use super::metadata_copy::copy_metadata;
+use super::metadata_copy::copy_flush;
 use super::room;
 use crate::disk::Disk;
 use crate::store::base::{Base, Row};
@@ -194,7 +194,7 @@ impl<B: Base, D: Disk> Builder<B, D> {
         };
         self.commit(&metadata)?;
         self.empty_history(metadata.revision)?;
-        copy_metadata(&self.disk, self.store, &metadata)
+        copy_flush(&self.disk, (self.store, &self.base), &metadata)
     }
 
     /// Creates the files of one flushed memtable without events.

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use raftkv_raft::EntryId;
 
 use super::difference::Difference;
-use super::metadata_copy::copy_metadata;
+use super::metadata_copy::copy_flush;
 use super::part::{Position, positions_of};
 use super::receiver::{Receiver, Taken};
 use super::room::{self, Shortage};
@@ -129,7 +129,7 @@ impl<B: Base, D: Disk> Intake<B, D> {
             Some(Way::Difference(difference)) => difference.take(part.clone()),
         }?;
         if let Taken::Whole(received) = &taken {
-            copy_metadata(&self.disk, self.store, &received.flush_metadata)?;
+            copy_flush(&self.disk, (self.store, &received.base), &received.flush_metadata)?;
         }
         Ok(taken)
     }

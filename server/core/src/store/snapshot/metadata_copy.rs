@@ -3,17 +3,24 @@
 //!
 //! ```text
 //! NNNN.metadata   magic "raftkvMD"   the flush metadata, as in its row   CRC-32C of all before: u32 LE
+//! NNNN.metadata   magic "raftkvM2"   digests of the tables, in postcard   the same
 //! ```
-//! It is written after each flush, before the log is cut. An outdated copy is useless, but harmless.
+//! It is written after each flush, before the log is cut. An outdated copy is useless, but harmless. The second form is
+//! that of cluster version 5.
 
 use std::io::{self, ErrorKind};
 
+use raftkv_protocol::ClusterVersion;
+
 use crate::disk::{Disk, DiskFile};
+use crate::store::base::Base;
 use crate::store::error::io_error;
 use crate::store::history::History;
+use crate::store::salvage::digests_in;
 use crate::store::{FlushMetadata, StoreError, StoreNumber};
 
 const MAGIC: &[u8; 8] = b"raftkvMD";
+const MAGIC_WITH_DIGESTS: &[u8; 8] = b"raftkvM2";
 const ENDING: &str = ".metadata";
 const UNFINISHED: &str = ".new";
 
@@ -35,9 +42,29 @@ pub fn copy_metadata(
     store: StoreNumber,
     metadata: &FlushMetadata,
 ) -> Result<(), StoreError> {
+    replace(disk, store, [&MAGIC[..], &metadata.encode()].concat())
+}
+
+/// Like [`copy_metadata`], with the digests of the tables in `base`, whose last flush this is.
+pub(crate) fn copy_flush(
+    disk: &impl Disk,
+    (store, base): (StoreNumber, &impl Base),
+    metadata: &FlushMetadata,
+) -> Result<(), StoreError> {
+    if metadata.cluster_version() < ClusterVersion::V5 {
+        return copy_metadata(disk, store, metadata);
+    }
+    let head = postcard::to_extend(&digests_in(&base.view()?), MAGIC_WITH_DIGESTS.to_vec());
+    replace(
+        disk,
+        store,
+        [&head.expect("numbers always encode")[..], &metadata.encode()].concat(),
+    )
+}
+
+fn replace(disk: &impl Disk, store: StoreNumber, mut bytes: Vec<u8>) -> Result<(), StoreError> {
     let name = format!("{:04}{ENDING}", store.0);
     let unfinished = format!("{name}{UNFINISHED}");
-    let mut bytes = [&MAGIC[..], &metadata.encode()].concat();
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
     let replace = || {
         match disk.remove(&unfinished) {
@@ -61,14 +88,24 @@ pub fn metadata_copies(disk: &impl Disk) -> Result<Vec<FlushMetadata>, StoreErro
     let names = disk.list().map_err(io_error("listing", "the data directory"))?;
     let copies = names.iter().filter(|name| store_of_copy(name).is_some());
     Ok(copies
-        .filter_map(|name| decode(&read(disk, name).ok()?))
+        .filter_map(|name| Some(decode(&read(disk, name).ok()?)?.0))
         .collect())
 }
 
 /// The copy of `store`, if no later flush can have committed. The before-images of a flush precede its commit.
 pub(crate) fn current_copy<D: Disk>(disk: &D, store: StoreNumber) -> Option<FlushMetadata> {
-    let copy = decode(&read(disk, &format!("{:04}{ENDING}", store.0)).ok()?)?;
+    let (copy, _) = copy_of(disk, store)?;
     (History::last_with_images(disk, store) == Some(copy.memtable)).then_some(copy)
+}
+
+/// The digests of the tables after this flush; empty if they are unknown.
+pub(crate) fn digests_of(disk: &impl Disk, store: StoreNumber, flush: &FlushMetadata) -> Vec<Option<u128>> {
+    let copy = copy_of(disk, store).filter(|(copy, _)| copy == flush);
+    copy.map(|(_, digests)| digests).unwrap_or_default()
+}
+
+fn copy_of(disk: &impl Disk, store: StoreNumber) -> Option<(FlushMetadata, Vec<Option<u128>>)> {
+    decode(&read(disk, &format!("{:04}{ENDING}", store.0)).ok()?)
 }
 
 fn read(disk: &impl Disk, name: &str) -> io::Result<Vec<u8>> {
@@ -78,10 +115,14 @@ fn read(disk: &impl Disk, name: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn decode(bytes: &[u8]) -> Option<FlushMetadata> {
+fn decode(bytes: &[u8]) -> Option<(FlushMetadata, Vec<Option<u128>>)> {
     let (body, checksum) = bytes.split_last_chunk()?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
         return None;
     }
-    FlushMetadata::decode(body.strip_prefix(MAGIC)?).ok()
+    let (digests, row) = match body.strip_prefix(MAGIC_WITH_DIGESTS) {
+        Some(rest) => postcard::take_from_bytes(rest).ok()?,
+        None => (Vec::new(), body.strip_prefix(MAGIC)?),
+    };
+    Some((FlushMetadata::decode(row).ok()?, digests))
 }

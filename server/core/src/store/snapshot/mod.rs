@@ -59,7 +59,7 @@ pub(crate) use builder::{Builder, first_metadata};
 pub use contents::Contents;
 pub(crate) use for_client::part_for_client;
 pub use intake::{Intake, NO_ROOM, Stores};
-pub(crate) use metadata_copy::current_copy;
+pub(crate) use metadata_copy::{copy_flush, current_copy, digests_of};
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
 pub use receiver::{Received, Receiver, Taken, remove_history_of};
