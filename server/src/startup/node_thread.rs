@@ -25,7 +25,9 @@ use crate::runtime::{
     WatchRegistry,
 };
 use crate::transport::{Dialer, FileBudget, ForwardLinks, LOOK_INTERVAL, NodeContext, PeerLinks};
-use crate::workers::{LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker};
+use crate::workers::{
+    CurrentBase, LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker,
+};
 
 /// Interval between measurements of the free disk space.
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
@@ -87,7 +89,7 @@ async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
     let shutdown_timeout = setup.context.bounds.shutdown_timeout;
     let recheck = setup.storage.recheck.take();
     let parts = assemble(setup)?;
-    let mut periodic = start_periodic_work(&disk, &parts.context, &parts.event_queue)?;
+    let mut periodic = start_periodic_work(&disk, &parts)?;
     if let Some(recheck) = recheck {
         let work = test_again(recheck, parts.state.leaving.clone());
         periodic.push(Periodic::start(
@@ -152,7 +154,7 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
             storage.store.number,
             &event_queue,
         )?,
-        store: StoreWorkers::start(storage.store, &event_queue)?,
+        store: StoreWorkers::start(storage.store, CurrentBase::default(), &event_queue)?,
         watch_thread,
         watches: Rc::new(WatchRegistry::new(watch_sender, bounds)),
         inbox: Rc::new(inbox),
@@ -250,12 +252,14 @@ fn spawn_tasks(
 }
 
 /// Starts the threads that measure the free disk space, and reload certificates and permissions.
-fn start_periodic_work(
-    disk: &RealDisk,
-    context: &NodeContext,
-    event_queue: &EventQueue,
-) -> Result<Vec<Periodic>, ServerError> {
-    let measure = measure_space(disk.clone(), event_queue.clone());
+fn start_periodic_work(disk: &RealDisk, parts: &Parts) -> Result<Vec<Periodic>, ServerError> {
+    let Parts {
+        context,
+        event_queue,
+        store,
+        ..
+    } = parts;
+    let measure = measure_space(disk.clone(), store.current.clone(), event_queue.clone());
     let mut threads = vec![Periodic::start(
         "free space",
         MEASURE_INTERVAL,
@@ -289,13 +293,18 @@ fn test_again(recheck: Recheck<RealDirectory>, leaving: Leaving) -> impl FnMut()
 }
 
 /// Reports the free disk space to the node, and stops it if its directory is no longer in place.
-fn measure_space(disk: RealDisk, event_queue: EventQueue) -> impl FnMut() + Send + 'static {
+fn measure_space(
+    disk: RealDisk,
+    base: CurrentBase,
+    event_queue: EventQueue,
+) -> impl FnMut() + Send + 'static {
     let mut is_reported = false;
     move || match disk.check_place().map(|()| disk.free_bytes()) {
         Err(error) => event_queue.send(LoopEvent::DirectoryLost(error)),
         Ok(Ok(bytes)) => {
             is_reported = false;
-            event_queue.input(Input::FreeSpace { bytes });
+            let for_merges = base.bytes_for_merges();
+            event_queue.input(Input::FreeSpace { bytes, for_merges });
         }
         Ok(Err(error)) => {
             if !std::mem::replace(&mut is_reported, true) {

@@ -41,7 +41,7 @@ pub(super) struct Compactor {
 
 impl Compactor {
     /// Creates the compactor. It stops early when `owner` is dropped.
-    pub(super) fn new(base: LsmBase, owner: &Arc<()>) -> Compactor {
+    pub(super) fn new(base: LsmBase, owner: &Arc<impl Send + Sync + 'static>) -> Compactor {
         Compactor {
             pace: half_the_time(base.clone(), Arc::downgrade(owner)),
             base,
@@ -211,7 +211,7 @@ impl Compactor {
 }
 
 /// Limits the work to half of the time, so that the log and flushes on the same disk and CPU are not delayed.
-fn half_the_time(base: LsmBase, owner: Weak<()>) -> Arc<Pace> {
+fn half_the_time(base: LsmBase, owner: Weak<impl Send + Sync + 'static>) -> Arc<Pace> {
     let worked_since = Mutex::new(None::<Instant>);
     Arc::new(move |_| {
         if owner.strong_count() == 0 || base.waiting_tables() >= MOST_WAITING_TABLES {

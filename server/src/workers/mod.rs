@@ -47,7 +47,7 @@ pub(crate) use log_workers::{LogListener, LogSetup, LogWorkers};
 pub(crate) use periodic::Periodic;
 pub(crate) use range_workers::page_readers;
 pub(crate) use snapshot_workers::SnapshotWorkers;
-pub(crate) use store_workers::{StoreFiles, StoreWorkers};
+pub(crate) use store_workers::{CurrentBase, StoreFiles, StoreWorkers};
 #[cfg(test)]
 pub(crate) use watch_parts::SharedParts;
 pub(crate) use watch_parts::{Form, SharedPart};

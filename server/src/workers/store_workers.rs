@@ -11,7 +11,7 @@
 //! ```
 
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -58,6 +58,18 @@ impl Trimmer {
     }
 }
 
+/// The LSM store that is in use, for the thread that measures the disk.
+#[derive(Clone, Default)]
+pub(crate) struct CurrentBase(Arc<Mutex<Weak<LsmBase>>>);
+
+impl CurrentBase {
+    /// See [`LsmBase::bytes_for_merges`]. It reads a directory.
+    pub(crate) fn bytes_for_merges(&self) -> u64 {
+        let base = self.0.lock().unwrap_or_else(PoisonError::into_inner).upgrade();
+        base.map_or(0, |base| base.bytes_for_merges())
+    }
+}
+
 enum FlushJob {
     /// Flushes a memtable, with this limit for its before-images.
     Memtable(Arc<ImmutableMemtable>, Option<u64>),
@@ -79,13 +91,18 @@ pub(crate) struct StoreWorkers {
     checks: Sender<Check>,
     pressure: Pressure,
     /// Dropped to end the compaction thread.
-    owner: Arc<()>,
+    owner: Arc<LsmBase>,
+    pub(crate) current: CurrentBase,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl StoreWorkers {
     /// Starts the threads with an open store.
-    pub(crate) fn start(files: StoreFiles, event_queue: &EventQueue) -> Result<StoreWorkers, ServerError> {
+    pub(crate) fn start(
+        files: StoreFiles,
+        current: CurrentBase,
+        event_queue: &EventQueue,
+    ) -> Result<StoreWorkers, ServerError> {
         let event_queue = &event_queue.of_store(files.number);
         tell_tombstones(&files.base, event_queue);
         let (history_jobs, history_queue) = mpsc::channel();
@@ -109,7 +126,8 @@ impl StoreWorkers {
             to_release.into_iter().for_each(drop);
             Ok(())
         })?;
-        let owner = Arc::new(());
+        let owner = Arc::new(files.base.clone());
+        *current.0.lock().unwrap_or_else(PoisonError::into_inner) = Arc::downgrade(&owner);
         let compactor = Compactor::new(files.base.clone(), &owner).with_history(files.history.clone());
         let compactor = worker("compact", event_queue, move |event_queue| {
             compactor.run(&compact_rings, event_queue)
@@ -133,6 +151,7 @@ impl StoreWorkers {
             checks,
             pressure,
             owner,
+            current,
             threads,
         })
     }
@@ -320,7 +339,8 @@ impl Flusher {
         // Measured before the next memtable becomes immutable, because a parallel compaction may have used
         // much space since the last measurement.
         if let Ok(bytes) = self.files.history.free_bytes() {
-            event_queue.input(Input::FreeSpace { bytes });
+            let for_merges = self.files.base.bytes_for_merges();
+            event_queue.input(Input::FreeSpace { bytes, for_merges });
         }
         event_queue.send(LoopEvent::Took(Work::FlushMemtable, began.elapsed()));
         event_queue.input(flushed);

@@ -280,7 +280,10 @@ impl Formed {
                 self.flushes.log_cut(&mut self.core, base);
                 self.sendings.log_cut(&mut self.core, now, base.index, out);
             }
-            Input::FreeSpace { bytes } => self.space_measured(now, bytes, out),
+            Input::FreeSpace { bytes, for_merges } => {
+                self.core.space.keep_for_merges(for_merges);
+                self.space_measured(now, bytes, out);
+            }
             Input::StateDamaged { cause } => is_repairable = self.state_damaged(&cause, out),
             Input::FetchDamaged { fetch, damage } => is_repairable = self.log_damaged(damage, Some(fetch)),
             Input::DamageLocated { cause } => self.repair.describe(cause),

@@ -208,13 +208,14 @@ pub(super) fn input_of(event: Event, read: impl FnOnce(Token) -> ReadOptions) ->
         SnapshotOpened { snapshot, last },
         PartRead { snapshot, part },
         PartTaken { from, snapshot, taken },
-        FreeSpace { bytes },
+
         WallClock { origin_us },
         Shutdown {}
     }
         Event::Request { token, request, hop, deadline } => {
             Input::Request { token, request, hop, deadline, read: read(token) }
         }
+        Event::FreeSpace { bytes } => Input::FreeSpace { bytes, for_merges: 0 },
         Event::Peer(message) => Message::from_released(message).into(),
         Event::FilesChecked(checked) => Input::FilesChecked { checked, of_log: None },
     }

@@ -88,8 +88,8 @@ pub enum Input {
         snapshot: SnapshotNumber,
         taken: PartTaken,
     },
-    /// Free space for the data directory, measured periodically.
-    FreeSpace { bytes: u64 },
+    /// Free space for the data directory, measured periodically, and the space that merges of the tables can need.
+    FreeSpace { bytes: u64, for_merges: u64 },
     /// Wall-clock time at which the node's monotonic clock was 0, in microseconds since 1970. Sent at
     /// startup, and again when the machine's clock was set.
     WallClock { origin_us: u64 },

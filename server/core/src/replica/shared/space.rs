@@ -6,6 +6,9 @@
 //! | below the reserve | refuses puts as a leader, and reports to the members (`peers/rooms.rs`) |
 //! | below half of it | stores only puts that wait for it (`storage/appends.rs`) |
 //! | below an eighth | stores no puts |
+//!
+//! Only a merge frees the space of deleted rows. What merges need beyond an eighth of the reserve is added to each of these
+//! limits.
 
 use std::time::Duration;
 
@@ -118,6 +121,8 @@ pub(crate) struct Space {
     /// Space for recent deletes of ranges. They take it only with their flush, so each measurement forgets half of it.
     deleting_bytes: u64,
     reserve_bytes: u64,
+    /// Space that merges need beyond their part of the reserve.
+    merge_bytes: u64,
     /// Time until which the disk of another member counts as nearly full.
     member_low_until: Time,
     is_recovering: bool,
@@ -134,10 +139,21 @@ impl Space {
             appended_bytes: 0,
             deleting_bytes: 0,
             reserve_bytes,
+            merge_bytes: 0,
             member_low_until: Time(0),
             is_recovering: false,
             voters: Voters::default(),
         }
+    }
+
+    /// Notes the space that merges need as of the next measurement.
+    pub(crate) fn keep_for_merges(&mut self, bytes: u64) {
+        self.merge_bytes = bytes.saturating_sub(self.reserve_bytes / 8) * u64::from(self.reserve_bytes > 0);
+    }
+
+    /// The free space that merges do not need.
+    fn spare_bytes(&self) -> u64 {
+        self.free_bytes.saturating_sub(self.merge_bytes)
     }
 
     /// Stores a measurement. Puts are accepted again only when the free space is clearly above the reserve:
@@ -147,11 +163,11 @@ impl Space {
         (self.spent_bytes, self.appended_bytes) = (0, 0);
         self.deleting_bytes /= 2;
         self.room = match self.room {
-            Room::Enough if free_bytes < self.reserve_bytes => Room::Low,
+            Room::Enough if self.spare_bytes() < self.reserve_bytes => Room::Low,
             Room::Doubtful | Room::Low if free_bytes < self.enough_bytes() => Room::Low,
             Room::Enough | Room::Doubtful | Room::Low => Room::Enough,
         };
-        self.is_recovering &= free_bytes < self.reserve_bytes.saturating_mul(RECOVERED_RESERVES);
+        self.is_recovering &= self.spare_bytes() < self.reserve_bytes.saturating_mul(RECOVERED_RESERVES);
         self.is_recovering |= self.is_low();
     }
 
@@ -192,7 +208,7 @@ impl Space {
 
     /// Free space from which a nearly full disk has room again.
     pub(crate) fn enough_bytes(&self) -> u64 {
-        self.reserve_bytes + self.reserve_bytes / 4
+        self.merge_bytes + self.reserve_bytes + self.reserve_bytes / 4
     }
 
     pub(crate) fn is_low(&self) -> bool {
@@ -210,7 +226,7 @@ impl Space {
 
     /// Space for data that can give way and has `bytes` now. Puts are far from being refused at that size.
     fn possible_bytes(&self, bytes: u64) -> u64 {
-        let possible = self.free_bytes.saturating_add(bytes);
+        let possible = self.spare_bytes().saturating_add(bytes);
         possible.saturating_sub(self.reserve_bytes.saturating_mul(2))
     }
 
@@ -218,7 +234,7 @@ impl Space {
     /// about to be refused, so that a delete on a tight disk can be undone.
     pub(crate) fn most_history_bytes(&self, history_bytes: u64) -> u64 {
         let possible = self.possible_bytes(history_bytes);
-        let before_refusals = self.free_bytes.saturating_add(history_bytes);
+        let before_refusals = self.spare_bytes().saturating_add(history_bytes);
         let before_refusals = before_refusals.saturating_sub(self.reserve_bytes + self.reserve_bytes / 8);
         (possible - possible / LEFT_BY_HISTORY).max(before_refusals.min(self.reserve_bytes / 2))
     }
@@ -235,7 +251,7 @@ impl Space {
     pub(crate) fn statistics(&self) -> DiskStatistics {
         DiskStatistics {
             free_bytes: (self.free_bytes != UNKNOWN).then_some(self.free_bytes),
-            reserve_bytes: self.reserve_bytes,
+            reserve_bytes: self.reserve_bytes + self.merge_bytes,
             is_low: self.is_low(),
         }
     }
@@ -307,7 +323,7 @@ impl Space {
         if self.room != Room::Enough || self.voters.lack.is_some() {
             return false;
         }
-        if self.free_bytes.saturating_sub(spent_bytes) < self.reserve_bytes {
+        if self.spare_bytes().saturating_sub(spent_bytes) < self.reserve_bytes {
             self.room = Room::Doubtful;
             return false;
         }
@@ -319,7 +335,7 @@ impl Space {
     pub(crate) fn can_append(&self, bytes: u64, kept: u64) -> bool {
         let used = self.appended_bytes.saturating_add(bytes);
         let free_bytes = self
-            .free_bytes
+            .spare_bytes()
             .saturating_sub(used.saturating_mul(WRITTEN_FOR_EACH));
         free_bytes >= self.reserve_bytes / kept
     }
@@ -347,7 +363,7 @@ impl Space {
             "the disk has {} MiB left, and {} MiB are kept in reserve; nothing was written. Reads and \
              deletes still work. Free disk space or delete keys: {condition}",
             self.free_bytes.saturating_sub(self.spent_bytes) >> 20,
-            self.reserve_bytes >> 20,
+            self.statistics().reserve_bytes >> 20,
         )
     }
 }
@@ -384,6 +400,23 @@ mod tests {
             space.measured(free_bytes);
             assert_eq!(space.is_low(), is_low, "{free_bytes} bytes are free");
         }
+    }
+
+    #[test]
+    fn puts_and_history_leave_the_space_for_merges_to_deletes() {
+        let mut space = Space::new(32 << 20);
+        let mut with_tables = |mib: u64| {
+            space.keep_for_merges(mib << 20);
+            space.measured(100 << 20);
+            let (reserve, history) = (space.statistics().reserve_bytes, space.most_history_bytes(0));
+            (
+                space.is_low(),
+                [reserve, history, space.most_deleted_bytes().unwrap()].map(|bytes| bytes >> 20),
+            )
+        };
+        assert_eq!(with_tables(4), (false, [32, 27, 92]));
+        assert_eq!(with_tables(64), (false, [92, 4, 92]));
+        assert_eq!(with_tables(73), (true, [101, 0, 92]));
     }
 
     #[test]

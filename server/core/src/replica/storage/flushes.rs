@@ -417,7 +417,7 @@ impl FlushCycle {
     pub(crate) fn space_measured(&mut self, core: &mut Core, now: Time, free_bytes: u64, out: &mut Outbox) {
         let was_low = core.space.is_low();
         core.space.measured(free_bytes);
-        let reserve_bytes = core.config.retention.reserve_bytes;
+        let reserve_bytes = core.space.statistics().reserve_bytes;
         match (was_low, core.space.is_low()) {
             (false, true) => {
                 mark("disk nearly full");

@@ -831,7 +831,7 @@ impl Cluster {
 
     /// Reports the free disk space to a node.
     pub(super) fn measure(&mut self, machine: usize, bytes: u64) {
-        self.handle(machine, Input::FreeSpace { bytes });
+        self.handle(machine, Input::FreeSpace { bytes, for_merges: 0 });
     }
 
     fn take_answer(&mut self, token: Token, response: Response) {

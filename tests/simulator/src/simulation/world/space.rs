@@ -31,7 +31,9 @@ impl KnownSpace {
     pub(super) fn note(&mut self, node: &Replica, now: Time, input: &Input) -> Option<u64> {
         let raft = node.raft()?;
         match input {
-            Input::FreeSpace { bytes } => self.is_full = *bytes < node.settings().retention.reserve_bytes / 8,
+            Input::FreeSpace { bytes, .. } => {
+                self.is_full = *bytes < node.settings().retention.reserve_bytes / 8
+            }
             Input::Peer(PeerMessage::Membership(MembershipMessage::Room(report))) => {
                 let member = NodeId(report.identity.0);
                 match report.is_low && raft.configuration().is_member(member) {

@@ -240,7 +240,7 @@ impl World {
 
             StoreStep::Measure => {
                 let bytes = self.machines[id.slot].free_bytes;
-                self.handle(id, Input::FreeSpace { bytes });
+                self.handle(id, Input::FreeSpace { bytes, for_merges: 0 });
                 self.arrange_store_step(id, MEASURE_EVERY_US, StoreStep::Measure);
             }
             StoreStep::Scan(scan) => self.scan_step(id, scan),

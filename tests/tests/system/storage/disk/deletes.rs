@@ -3,7 +3,9 @@
 use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
 use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, incompressible, ok, wait_for};
 
-use super::{PATIENCE_SECONDS, WITH_RESERVE, leave_mib, node_with_reserve};
+use serde_json::json;
+
+use super::{PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, assert_never_stopped, leave_mib, node_with_reserve};
 
 const KEYS: usize = 80;
 const VALUE_BYTES: usize = 256 << 10;
@@ -129,4 +131,72 @@ fn the_space_of_the_last_delete_returns_when_it_is_too_old() {
     write_all(&cluster);
     delete_all(&cluster);
     wait_for_the_space(&cluster);
+}
+
+/// Sends one operation for each key, until the node takes it. Returns whether the disk had room.
+fn for_each(cluster: &Cluster, keys: &[String], operation: fn(&String) -> serde_json::Value) -> bool {
+    let body = json!({"then": Vec::from_iter(keys.iter().map(operation))}).to_string();
+    wait_for("an outcome", Deadline::seconds(PATIENCE_SECONDS), || {
+        assert!(cluster.node(0).is_running(), "{}", cluster.node(0).output_tail());
+        match cluster.node(0).http().post("/v1/txn", body.as_bytes()) {
+            Ok(reply) if reply.status == 200 || reply.code() == Some("no_space") => Ok(reply.status == 200),
+            other => Err(format!("{other:?}")),
+        }
+    })
+}
+
+fn put_empty(key: &String) -> serde_json::Value {
+    json!({"put": {"key": key, "value": ""}})
+}
+
+/// Keys that no table can compress.
+fn random_keys(count: usize, bytes: usize) -> Vec<String> {
+    let key = |_| {
+        std::iter::repeat_with(fastrand::alphanumeric)
+            .take(bytes)
+            .collect()
+    };
+    (0..count).map(key).collect()
+}
+
+#[test]
+fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
+    let Some(_disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+        return;
+    };
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let mut batches = Vec::new();
+    // History gives way, so only a lasting refusal shows a full disk.
+    while cluster.node(0).metric("raftkv_disk_is_low") != Some(1.0) || batches.len() < 500 {
+        let keys = random_keys(100, 900);
+        batches.extend(for_each(&cluster, &keys, put_empty).then_some(keys));
+    }
+    for keys in batches.iter().flat_map(|keys| keys.chunks(50)) {
+        assert!(for_each(&cluster, keys, |key| json!({"delete": {"key": key}})));
+    }
+    wait_for("the space", Deadline::seconds(2 * PATIENCE_SECONDS), || {
+        let bytes = cluster.node(0).metric("raftkv_base_bytes");
+        (bytes < Some(2e7) && for_each(&cluster, &batches[0], put_empty))
+            .then_some(())
+            .ok_or(format!("{bytes:?}"))
+    });
+    assert_never_stopped(cluster.node(0));
+}
+
+#[test]
+fn one_delete_takes_up_to_64_mib_of_keys() {
+    let cluster = Cluster::start(1);
+    let keys = Vec::from_iter((0..(64 << 20) / 4000 + 1).map(|number| format!("{number:04000}")));
+    keys.chunks(250)
+        .for_each(|keys| assert!(for_each(&cluster, keys, put_empty)));
+    let delete_all = || delete(&cluster.url(0, "/v1/kv?prefix=0"));
+    assert_eq!(delete_all().code(), Some("too_large"));
+    assert!(for_each(
+        &cluster,
+        &keys[..1],
+        |key| json!({"delete": {"key": key}})
+    ));
+    assert_eq!(delete_all().body["deleted"], keys.len() - 1);
 }

@@ -18,7 +18,8 @@ use crate::disk::free_bytes_of;
 /// first row.
 const BYTES_A_LOOK: usize = 1 << 20;
 
-/// Multiple of its reserve that a compaction leaves while a flush needs space too.
+/// Multiple of its reserve below which a compaction and a flush take turns. If the flush ended the compaction instead, a stream
+/// of deletes would prevent each merge, and fill the disk with tombstones.
 pub(super) const RESERVES_BESIDE_A_FLUSH: u64 = 4;
 
 /// Creates a [`Compaction`] filter for each compaction. The filter keeps every row.
@@ -93,14 +94,19 @@ struct Compaction {
 }
 
 impl Compaction {
-    /// Fails if there is not enough free disk space.
+    /// Fails if there is not enough free disk space. On a tight disk it first lets a running ingestion end.
     fn check(&self) -> io::Result<()> {
-        let reserves = self.ingesting.try_lock().map_or(RESERVES_BESIDE_A_FLUSH, |_| 1);
-        let reserve_bytes = self.config.compaction_reserve_bytes.saturating_mul(reserves);
-        match free_bytes(&self.directory)?.saturating_sub(self.index_bytes) < reserve_bytes {
-            true => Err(io::ErrorKind::StorageFull.into()),
-            false => Ok(()),
+        let has_room = |reserves: u64| {
+            let free_bytes = free_bytes(&self.directory)?.saturating_sub(self.index_bytes);
+            io::Result::Ok(free_bytes >= self.config.compaction_reserve_bytes.saturating_mul(reserves))
+        };
+        if has_room(RESERVES_BESIDE_A_FLUSH)? {
+            return Ok(());
         }
+        let _alone = self.ingesting.lock();
+        has_room(1)?
+            .then_some(())
+            .ok_or(io::ErrorKind::StorageFull.into())
     }
 }
 

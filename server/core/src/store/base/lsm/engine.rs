@@ -445,7 +445,7 @@ impl Base for LsmBase {
         let shared = &*self.shared;
         shared.commits.check_open()?;
         self.merge_what_waits()?;
-        shared.end_tight_compaction()?;
+        shared.await_tight_compaction()?;
         let ingested = {
             let _one = lock(&shared.ingesting);
             let held = shared.current();
@@ -686,18 +686,18 @@ impl Shared {
             .map_err(engine_error("removing old lists of tables"))
     }
 
-    /// Takes back the space of a compaction that has left too little for an ingestion. Its files could not be removed
-    /// during that.
-    fn end_tight_compaction(&self) -> Result<(), StoreError> {
+    /// Waits for a compaction that may need the space of an ingestion. It has little left to write, and then frees its inputs or
+    /// its output.
+    fn await_tight_compaction(&self) -> Result<(), StoreError> {
         let least = self
             .compaction_reserve_bytes
-            .saturating_mul(RESERVES_BESIDE_A_FLUSH);
+            .saturating_mul(RESERVES_BESIDE_A_FLUSH)
+            .saturating_add(self.newest().statistics().bytes.min(MOST_COPIED_BYTES));
         if !free_bytes(&self.directory).is_ok_and(|free| free < least) {
             return Ok(());
         }
         if try_lock(&self.compacting).is_none() {
-            // The first lock makes it end.
-            drop((lock(&self.ingesting), lock(&self.compacting)));
+            drop(lock(&self.compacting));
             self.leftovers.store(true, Ordering::Release);
         }
         self.remove_leftovers()

@@ -19,6 +19,11 @@ use crate::store::error::{StoreError, io_error};
 /// A merge is due if at least one of this many rows is a tombstone.
 const ROWS_PER_TOMBSTONE: u64 = 4;
 
+/// A merge needs a copy of the tables up to this size, in bytes. In a larger tree, the merges of neighbouring levels drop most
+/// tombstones. Those of the upper levels, and the rows in memory, take a fraction of all tables.
+pub(super) const MOST_COPIED_BYTES: u64 = 1 << 30;
+const WAITING_OF_TABLES: u64 = 8;
+
 /// Called with the size of the live rows merged since the last call. It can sleep to slow down the
 /// compaction, or end it.
 pub type Pace = dyn Fn(u64) -> ControlFlow<()> + Send + Sync;
@@ -86,6 +91,24 @@ impl LsmBase {
     #[must_use]
     pub fn tombstones(&self) -> u64 {
         self.row_statistics().tombstones
+    }
+
+    /// Further disk space with which deletes can free that of the tables (R104): for the tombstones of some rows, and for a
+    /// copy of the others. Tables that a running merge writes or has replaced count as free. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn bytes_for_merges(&self) -> u64 {
+        let listed = self.row_statistics().bytes;
+        let files = std::fs::read_dir(self.directory().join(TABLES))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let on_disk: u64 = files
+            .flat_map(|file| file.metadata())
+            .map(|file| file.len())
+            .sum();
+        (listed.min(MOST_COPIED_BYTES) + listed / WAITING_OF_TABLES)
+            .saturating_sub(on_disk.saturating_sub(listed))
     }
 
     /// Merges the whole store if it has enough tombstones and the disk has space. Runs on the caller's
