@@ -15,8 +15,9 @@
 //! directory never had, and none of them may be assigned again. Otherwise a put with the condition that a key
 //! is unchanged since a lost write could match another write, a session could get the answers of another one,
 //! or a lease could keep another one's keys. So all of them continue at much higher numbers ([`leap_into`]);
-//! in history the gap is a memtable without events. Its size depends on the id of the new cluster: two
-//! clusters restored from one backup assign different revisions and ids.
+//! in history the gap is a memtable without events. After a restore its size depends on the id of the new cluster,
+//! so two clusters from one backup assign different revisions and ids. After a recovery it grows with the time of day, so a
+//! second recovery from the same data also begins above the first (R151).
 
 mod loading;
 mod logs;
@@ -53,10 +54,19 @@ pub const LEAP_STEP: u64 = 1_000_000;
 /// Number of different gaps. The range of exact JSON numbers has space for two thousand of them in sequence.
 const LEAPS: u64 = 4_000_000;
 
-/// Gap of revisions and ids in the recovery or restore that creates this cluster.
+/// Gap of revisions and ids in the restore that creates this cluster, or in a recovery without a usable time.
 #[must_use]
 pub fn leap_into(cluster: ClusterId) -> u64 {
     SHORTEST_LEAP + cluster.0 % LEAPS * LEAP_STEP
+}
+
+/// The gap of a recovery at `now_us` since 1970. It grows by a million each second, which no cluster reaches. `None`: the
+/// data has no time, or the two clocks are too far apart to be right.
+fn leap_at(now_us: u64, state: &FlushMetadata) -> Option<u64> {
+    const MOST_AGE_US: u64 = 20 * 365 * 86_400 * 1_000_000;
+
+    let leap = (now_us + 2 * SHORTEST_LEAP).checked_sub(state.wall_times.last()?.wall_us)?;
+    (SHORTEST_LEAP..MOST_AGE_US).contains(&leap).then_some(leap)
 }
 
 /// Size of each read from the log, in bytes.
@@ -69,6 +79,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a state takes the records of another flush without the changes in between (R123)",
     ),
     (
+        "tables_of_any_flush_fit",
+        "a state takes the leases of a flush at which they were others (R123)",
+    ),
+    (
         "mend_takes_another_revision",
         "a damaged value is replaced by an older one of the same length (R123)",
     ),
@@ -79,10 +93,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "mend_ends_with_lacking_values",
         "a node serves again before it has all lost values (R124)",
-    ),
-    (
-        "tables_of_any_flush_fit",
-        "a state takes the leases of a flush at which they were others (R123)",
     ),
     (
         "recovery_counts_from_one_again",
@@ -292,6 +302,17 @@ pub fn begin_anew<B: Base, D: Disk>(
     name: &NodeName,
     successor: Successor,
 ) -> Result<BegunAnew, RecoveryError> {
+    begin_anew_at((disk, log), (base, history), name, (successor, None))
+}
+
+/// Like [`begin_anew`]. A recovery passes the time in microseconds since 1970. Unstable.
+#[doc(hidden)]
+pub fn begin_anew_at<B: Base, D: Disk>(
+    (disk, log): (&D, LogConfig),
+    (base, history): (&B, &History<D>),
+    name: &NodeName,
+    (successor, now_us): (Successor, Option<u64>),
+) -> Result<BegunAnew, RecoveryError> {
     let mut flush_metadata = flush_metadata_in(&base.view()?)?.ok_or(RecoveryError::Nothing)?;
     let latest = flush_metadata
         .configurations
@@ -303,7 +324,12 @@ pub fn begin_anew<B: Base, D: Disk>(
         (latest, payload)
     } else {
         let membership = alone(&latest, name, successor).ok_or(RecoveryError::Nothing)?;
-        leap(&mut flush_metadata, history, leap_into(successor.cluster))?;
+        let gap = now_us.and_then(|now_us| leap_at(now_us, &flush_metadata));
+        leap(
+            &mut flush_metadata,
+            history,
+            gap.unwrap_or(leap_into(successor.cluster)),
+        )?;
         let payload = membership.encode_at(version);
         (membership, payload)
     };

@@ -17,6 +17,7 @@ mod salvage;
 
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision, SigningKey};
 
@@ -265,22 +266,29 @@ fn begin_anew(
         cluster: mark.cluster,
         identity: mark.identity,
     };
-    begin_cluster((config, disk), (&files.base, &files.history), name, successor)
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok();
+    let now_us = now.and_then(|now| now.as_micros().try_into().ok());
+    begin_cluster(
+        (config, disk),
+        (&files.base, &files.history),
+        name,
+        (successor, now_us),
+    )
 }
 
-/// Makes a state that of a new cluster. Every restore, import and recovery ends with this step.
+/// Makes a state that of a new cluster. Every restore, import and recovery ends with this step; a recovery passes the time.
 pub(super) fn begin_cluster(
     (config, disk): (&StorageSettings, &RealDisk),
     (base, history): (&LsmBase, &History<RealDisk>),
     name: &NodeName,
-    successor: Successor,
+    successor: (Successor, Option<u64>),
 ) -> Result<BegunAnew, ServerError> {
     // A login token names its password by an auth revision, which the new cluster can give to another password. And
     // the readers of a backup may know its key.
     let mut key = [0; 32];
     getrandom::fill(&mut key).map_err(ServerError::Randomness)?;
     replace_login_key(base, SigningKey(key))?;
-    recovery::begin_anew((disk, config.log), (base, history), name, successor)
+    recovery::begin_anew_at((disk, config.log), (base, history), name, successor)
         .map_err(|error| server_error(&config.data_dir, error))
 }
 

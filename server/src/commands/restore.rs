@@ -266,7 +266,12 @@ fn fill_and_begin(
     };
     let (history, backup) = fill(&new)?;
     make_current(disk, StoreNumber::FIRST)?;
-    let begun = begin_cluster((config, disk), (&new.base, &history), &config.name, new.successor)?;
+    let begun = begin_cluster(
+        (config, disk),
+        (&new.base, &history),
+        &config.name,
+        (new.successor, None),
+    )?;
     if backup.is_some() {
         origin::store(disk, begun.origin(backup))?;
     }
