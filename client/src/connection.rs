@@ -10,9 +10,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_protocol::BackupRequest;
 use raftkv_protocol::archive::ArchiveRequest;
-use raftkv_protocol::internal::{HOLDINGS, HoldingsQuestion, OWNED_COSTS};
+use raftkv_protocol::internal::{HOLDINGS, HoldingsQuestion, OWNED_COSTS, STATEMENTS};
 use raftkv_protocol::{
     Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS,
     FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello,
@@ -20,6 +19,7 @@ use raftkv_protocol::{
     RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP,
     USERS, decode_handshake_reply, decode_response, encode_hello_line, encode_request,
 };
+use raftkv_protocol::{BackupRequest, RosterRequest};
 use raftkv_tls::token::{Token, is_loopback};
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
 use thiserror::Error;
@@ -313,6 +313,11 @@ impl Connection {
                 return Err(self.too_old_to("list leases in pages"));
             }
             Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
+            Request::Roster(roster)
+                if matches!(**roster, RosterRequest::Place(_)) && self.features & STATEMENTS == 0 =>
+            {
+                return Err(self.too_old_to("prefer a leader or exchange the voters"));
+            }
             Request::Roster(_) if self.features & ROSTER == 0 => {
                 return Err(self.too_old_to("have reservations"));
             }

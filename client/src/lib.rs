@@ -106,6 +106,7 @@ mod mirror;
 #[doc(hidden)]
 pub mod numbering;
 mod per_runtime;
+mod placement;
 mod range;
 mod range_page;
 mod request;

@@ -100,6 +100,14 @@ groups:
         annotations:
           summary: "{{ $labels.member }} is {{ $value }} log entries behind its leader."
 
+      # The leader and the learner each report an upper bound.
+      - alert: RaftkvLearnerLags
+        expr: min by (job, member) (raftkv_learner_lag_seconds) > 30
+        for: 2m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The learner {{ $labels.member }} lacks more than 30 s of writes: check its link and its disk. kvctl status shows the lag."
+
       - alert: RaftkvFollowerSilent
         expr: raftkv_follower_contact_seconds > 10
         for: 1m

@@ -93,6 +93,10 @@ pub struct NodeInfo {
     /// The latest repair of each kind. The list follows the other fields on the wire, unless it is empty.
     #[serde(skip)]
     pub repairs: Vec<Repair>,
+    /// It follows the repairs on the wire, unless it is empty. Unstable.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub sites: crate::internal::Sites,
 }
 
 /// Size limits of one node for its own clients, in bytes.
@@ -129,6 +133,7 @@ impl NodeInfo {
             warnings: Vec::new(),
             sizes: None,
             repairs: Vec::new(),
+            sites: crate::internal::Sites::default(),
         }
     }
 }

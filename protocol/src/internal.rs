@@ -5,6 +5,7 @@ mod holdings;
 mod lease_pages;
 mod message;
 mod pieces;
+mod placement;
 mod reason;
 mod released_forms;
 mod statement;

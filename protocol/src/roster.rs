@@ -174,13 +174,16 @@ pub enum RosterRequest {
     List,
     /// Changes the list, from cluster version 2 on. Executed by the leader.
     Change(RosterChange),
+    /// Its answer is [`Answer::Members`](crate::Answer::Members). Unstable.
+    #[doc(hidden)]
+    Place(crate::internal::Placement),
 }
 
 impl RosterRequest {
     /// Returns whether the request can change anything.
     #[must_use]
     pub fn is_change(&self) -> bool {
-        matches!(self, RosterRequest::Change(_))
+        !matches!(self, RosterRequest::List)
     }
 }
 

@@ -8,6 +8,7 @@ const MAX_SYNC_SECONDS = 0.1;
 const MIN_CERTIFICATE_SECONDS = 14 * 86400;
 const MAX_SHARE_OF_FILES = 0.8;
 const MAX_ARCHIVE_LAG_SECONDS = 60;
+const MAX_LEARNER_LAG_SECONDS = 30;
 const RECENT_REPAIR_SECONDS = 86400;
 
 /** Warnings of a node that the console gives once for the cluster, from the metrics. */
@@ -28,6 +29,15 @@ function lowest(members, metric) {
 
 /** The age of the continuous backup, or null without one. A node that the archiver has left reports too much. */
 export const archiveLag = members => lowest(members, 'archive_lag_seconds');
+
+/** The value of `raftkv_learner_lag_seconds` that stands for an unknown lag. */
+const UNKNOWN_LAG_SECONDS = 1e9;
+
+/** The lag of a learner as text, with its seconds; null for a voter. Each report is an upper bound. */
+export function learnerLag(members, { id }) {
+  const seconds = lowest(members, `learner_lag_seconds{member="${id}"}`);
+  return seconds === null ? null : { seconds, text: seconds < UNKNOWN_LAG_SECONDS ? duration(seconds) : 'an unknown time' };
+}
 
 /** The number of rate limits in force. */
 export const rateLimits = members => Math.max(0, ...members.map(member => member.metrics.get('rate_limits') || 0));
@@ -135,6 +145,11 @@ export function* warnings({ self, members, leader, timeMs }) {
       'When all members are upgraded and no downgrade is planned, run', 'kvctl cluster-version raise');
   }
   for (const member of members) {
+    const behind = learnerLag(members, member);
+    if (behind?.seconds > MAX_LEARNER_LAG_SECONDS) {
+      yield warning('warn', `The learner ${member.id} lags by ${behind.text}`,
+        'A recovery from it would lose those writes. Check its link and its disk, and', 'kvctl status');
+    }
     yield* repairWarnings(member, (member.id === self.id && self.repairs) || [], timeMs / 1000);
     yield* memberWarnings(member, (member.id === self.id && self.warnings) || [], timeMs / 1000);
   }

@@ -189,3 +189,11 @@ tests:
     promql_expr_test:
       - {expr: &ArchiveLags 'count(ALERTS{alertname="RaftkvArchiveLags",alertstate="firing"})', eval_time: 0m, exp_samples: []}
       - {expr: *ArchiveLags, eval_time: 8m, exp_samples: [{value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_learner_lag_seconds{job="raftkv",instance="n1",member="n4"}', values: '1+60x9'}
+      - {series: 'raftkv_learner_lag_seconds{job="raftkv",instance="n1",member="n5"}', values: '1e9+0x9'}
+      - {series: 'raftkv_learner_lag_seconds{job="raftkv",instance="n5",member="n5"}', values: '1+0x9'}
+    promql_expr_test:
+      - {expr: &LearnerLags 'count(ALERTS{alertname="RaftkvLearnerLags",alertstate="firing"})', eval_time: 0m, exp_samples: []}
+      - {expr: *LearnerLags, eval_time: 5m, exp_samples: [{value: 1}]}

@@ -190,6 +190,23 @@ export default () => {
     await ui.sees(/archive lags by 5 min.*kvctl archive status/, ui.role('status', 'Warnings'));
   });
 
+  it('a learner shows the smallest lag that a member reports', async test => {
+    const node = await sharedNode();
+    const ui = await open(test, node, 'cluster');
+    const { members: [member] } = await node.call('GET', '/v1/cluster');
+    const lags = { node1: 1e9, node4: 7 };
+    const report = ([id, lag]) => ({
+      ...member, id, voter: id === 'node1', metrics: `${member.metrics}\nraftkv_learner_lag_seconds{member="node4"} ${lag}\n`,
+    });
+    await ui.page.route('**/v1/cluster', route =>
+      route.fulfill({ json: { time_ms: Date.now(), members: Object.entries(lags).map(report) } }));
+    await ui.sees(/node4.* 7 s /);
+    lags.node4 = 300;
+    await ui.sees(/learner node4 lags by 5 min/, ui.role('status', 'Warnings'));
+    lags.node4 = 1e9;
+    await ui.sees(/learner node4 lags by an unknown time/, ui.role('status', 'Warnings'));
+  });
+
   it('a stale archive and a token that expires soon have one warning each', async test => {
     const node = await sharedNode();
     const ui = await open(test, node, 'cluster');

@@ -115,6 +115,13 @@ pub enum NodeMessage {
     AskPieces(Box<Pieces<WantedRows>>),
     /// Its answer; `None`: this member can read no state.
     Pieces(Box<Pieces<Option<FoundRows>>>),
+    /// Offer of a preferred member to take the leadership. Only cluster version 5 has such members.
+    Offer {
+        /// Identity of the member.
+        identity: NodeId,
+        /// Time for which it has been able to lead without a break, in milliseconds.
+        able_ms: u64,
+    },
 }
 
 /// One round of renewals.

@@ -29,6 +29,7 @@ impl NodeMessage {
             | NodeMessage::AskLogTime { .. }
             | NodeMessage::LogTime { .. }
             | NodeMessage::Outdated { .. }
+            | NodeMessage::Offer { .. }
             | NodeMessage::AskPieces(_)
             | NodeMessage::Pieces(_) => None,
             NodeMessage::Statement(statement) => match statement.occasion.into() {

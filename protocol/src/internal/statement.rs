@@ -8,7 +8,8 @@ use crate::{
     Presence, Revision,
 };
 
-/// Feature bit: the listener understands [`NodeMessage::Statement`] and [`NodeMessage::Outdated`].
+/// Feature bit: the listener understands [`NodeMessage::Statement`], [`NodeMessage::Outdated`] and a
+/// [`Placement`](super::Placement).
 pub const STATEMENTS: u64 = 1 << 29;
 
 /// A message of a node that has files, with its account of them.

@@ -457,6 +457,10 @@ pub fn encode_response(out: &mut BytesMut, id: RequestId, response: &Response) {
             encoded = postcard::to_allocvec(remaining_ms).expect("plain data always encodes");
             &encoded
         }
+        Ok(Answer::NodeInfo(NodeInfo { repairs, sites, .. })) if *sites != Default::default() => {
+            encoded = postcard::to_allocvec(&(repairs, sites)).expect("plain data always encodes");
+            &encoded
+        }
         Ok(Answer::NodeInfo(NodeInfo { repairs, .. })) if !repairs.is_empty() => {
             encoded = postcard::to_allocvec(repairs).expect("plain data always encodes");
             &encoded
@@ -610,8 +614,13 @@ fn answer(
         Outcome::Status(status) => Ok(Answer::Status(status)),
         // Earlier versions send no repairs. Later ones may send unknown kinds, and further fields.
         Outcome::NodeInfo(info) => {
-            let repairs = postcard::from_bytes(rest).unwrap_or_default();
-            return Ok(Ok(Answer::NodeInfo(NodeInfo { repairs, ..info })));
+            let (repairs, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let sites = postcard::from_bytes(rest).unwrap_or_default();
+            return Ok(Ok(Answer::NodeInfo(NodeInfo {
+                repairs,
+                sites,
+                ..info
+            })));
         }
         Outcome::Members => {
             let (members, rest) = take::<Vec<Member>>(EXPECTED_RESPONSE, rest)?;

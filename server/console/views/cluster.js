@@ -2,7 +2,7 @@
 
 import { badge, command, empty, facts, h, prose, table, title, update } from '../dom.js';
 import { count, duration, number, size } from '../format.js';
-import { archiveLag, quorum, warnings } from '../health.js';
+import { archiveLag, learnerLag, quorum, warnings } from '../health.js';
 import { CHART_SECONDS, cluster, onCluster } from '../monitor.js';
 
 function svg(tag, attributes, ...children) {
@@ -65,7 +65,7 @@ function memberTable() {
     [h('strong', member.id), h('div.hint', member.address)],
     roleBadge(member),
     stateBadge(member),
-    number(member.lag),
+    learnerLag(cluster.members, member)?.text ?? number(member.lag),
     number(member.traffic.requests),
     duration(member.traffic.sync50),
     size(member.metrics.get('base_bytes') + member.metrics.get('history_bytes')),

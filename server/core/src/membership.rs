@@ -8,8 +8,8 @@
 //! The second is written at cluster version 1. The third has the cluster version, 2 or higher, as one more byte
 //! before the same fields. A build that does not know this cluster version cannot decode the entry. It therefore
 //! accepts no bootstrap, admission or snapshot with it, and no later entry of the log. In the third version a
-//! [`Roster`] follows the fields, unless it is empty. Its list of replacements comes last, unless that is empty;
-//! release 0.3 ignores the list.
+//! [`Roster`] follows the fields, unless it is empty. Its list of replacements and its preferred leaders come
+//! last, as far as they are not empty; release 0.3 ignores the list.
 
 mod roster;
 
@@ -18,12 +18,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use raftkv_protocol::{Address, ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName};
 use raftkv_raft as raft;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::{mutant, planted};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub(crate) use self::roster::Initiator;
 pub use self::roster::Roster;
+pub(crate) use self::roster::{Initiator, Preference};
 
 /// History epoch of a cluster bootstrapped by commit 57e2480, and of a node without a cluster.
 pub const FIRST_EPOCH: HistoryEpoch = HistoryEpoch(1);
@@ -296,6 +296,19 @@ impl Membership {
             ..member.clone()
         };
         self.towards(members.map(promote).collect())
+    }
+
+    /// Next step to make exactly these members the voters. The others stay learners until an operator promotes them.
+    pub(crate) fn with_voters(&self, names: &[NodeName]) -> Membership {
+        let placed = |member: &Member| Member {
+            voter: names.contains(&member.name),
+            ..member.clone()
+        };
+        let mut next = self.towards(self.members.iter().map(placed).collect());
+        let learners = next.members.iter().filter(|member| !member.voter);
+        planted!("demoted_voter_promoted_again" => return next);
+        next.held = learners.map(|member| member.identity).collect();
+        next
     }
 
     /// Next step to remove a member, with its successor or predecessor at the same address; `None`: no voter would

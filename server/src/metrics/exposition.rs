@@ -48,6 +48,7 @@ impl Collector for StatisticsCollector {
         let statistics = &self.statistics;
         to.node(&statistics.node)?;
         to.cluster_versions(&statistics.info)?;
+        to.sites(&statistics.info.sites)?;
         to.warnings(&statistics.warnings)?;
         to.repairs(statistics)?;
         if let Some(formed) = &statistics.node.formed {

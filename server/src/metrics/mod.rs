@@ -17,6 +17,7 @@ mod process;
 mod repairs;
 mod requests;
 mod sharded;
+mod sites;
 mod statistics;
 #[cfg(test)]
 mod tests;

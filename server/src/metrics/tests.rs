@@ -108,6 +108,8 @@ fn leader() -> Statistics {
         raftkv_protocol::RepairStep::CatchingUp,
     )];
     info.repairs[0].copied_bytes = 23;
+    info.sites.preferred = vec!["node1".into()];
+    info.sites.lags_ms = vec![("node3".into(), Some(1500)), ("node4".into(), None)];
     Statistics {
         backlog: backlog(),
         repair_times: vec![(kind, SystemTime::UNIX_EPOCH + Duration::from_secs(24))],
@@ -226,6 +228,9 @@ fn a_leader_reports_what_it_is() {
         "raftkv_last_scrub_timestamp_seconds 1700000000",
         "raftkv_last_backup_timestamp_seconds 1700000001",
         "raftkv_archive_lag_seconds 2.5",
+        r#"raftkv_learner_lag_seconds{member="node3"} 1.5"#,
+        r#"raftkv_learner_lag_seconds{member="node4"} 1000000000.0"#,
+        r#"raftkv_preferred_leader{member="node1"} 1"#,
         "raftkv_backups_total{result=\"incomplete\"} 0",
         "raftkv_tls_handshakes_refused_total 20",
         "raftkv_base_waiting_tables 2",

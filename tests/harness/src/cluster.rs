@@ -12,7 +12,7 @@ use super::{
 use crate::proxy::Network;
 
 /// Names of the nodes, in order.
-pub const NODE_NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
+pub const NODE_NAMES: [&str; 6] = ["n1", "n2", "n3", "n4", "n5", "n6"];
 
 /// Time limit for operations of a whole cluster, in seconds. They normally take a second, but the machine may
 /// be busy with other tests.
@@ -385,6 +385,9 @@ impl Cluster {
                 NodeId(identity.expect("a ready node reports its identity")),
                 index,
             );
+            node.process_id()
+                .into_iter()
+                .for_each(|process| network.introduce_process(process, index));
         }
     }
 }

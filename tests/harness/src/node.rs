@@ -195,6 +195,13 @@ impl Node {
         }
     }
 
+    /// Adds to the command line, for the next start.
+    pub fn add_flags(&mut self, flags: &[&str]) {
+        self.flags
+            .arguments
+            .extend(flags.iter().map(|flag| (*flag).to_owned()));
+    }
+
     /// Makes the client of [`Node::http`] send this token.
     pub(crate) fn use_token(&mut self, token: Option<&str>) {
         self.http = HttpClient::with_token(self.flags.http_port, REQUEST_TIMEOUT, token);

@@ -32,9 +32,18 @@ impl NativeInterface {
         timeout: Duration,
         token: Option<&str>,
     ) -> NativeInterface {
+        NativeInterface::of(client(native_ports, timeout, token))
+    }
+
+    /// Wraps a client with other settings.
+    ///
+    /// # Panics
+    /// Like [`NativeInterface::new`].
+    #[must_use]
+    pub fn of(client: Client) -> NativeInterface {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         NativeInterface {
-            client: client(native_ports, timeout, token),
+            client,
             runtime: runtime.expect("a runtime for a client"),
         }
     }

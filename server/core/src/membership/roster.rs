@@ -1,5 +1,5 @@
-//! The part of the member list that consensus does not use: reservations, public ids, URLs and recent
-//! replacements.
+//! The part of the member list that consensus does not use: reservations, public ids, URLs, recent
+//! replacements and preferred leaders.
 
 use std::collections::BTreeMap;
 
@@ -28,6 +28,17 @@ pub struct Roster {
     /// Replacements by a node at the same address, oldest first.
     #[serde(skip)]
     replacements: Vec<Replaced>,
+    /// It is empty below cluster version 5.
+    #[serde(skip)]
+    pub(crate) preference: Preference,
+}
+
+/// The members that should lead. A name outlasts the identities of its node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Preference {
+    pub(crate) names: Vec<NodeName>,
+    /// The log time from which it applies, in microseconds.
+    pub(crate) from_us: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -175,7 +186,9 @@ impl Roster {
             reservations: self.reservations.clone(),
             profiles: BTreeMap::new(),
             replacements: self.replacements.clone(),
+            preference: self.preference.clone(),
         };
+        next.preference.names.retain(|name| after.named(name).is_some());
         next.replacements.retain(|one| after.named(&one.name).is_some());
         for member in after.everyone() {
             let (mut id, mut urls) = (self.id_of(member.identity), self.urls_of(member.identity));
@@ -198,21 +211,28 @@ impl Roster {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.reservations.is_empty() && self.profiles.is_empty() && self.replacements.is_empty()
+        self.reservations.is_empty()
+            && self.profiles.is_empty()
+            && self.replacements.is_empty()
+            && self.preference.names.is_empty()
     }
 
     pub(super) fn encode_after(&self, members: Vec<u8>) -> postcard::Result<Vec<u8>> {
         let bytes = postcard::to_extend(self, members)?;
-        match self.replacements.is_empty() {
-            true => Ok(bytes),
-            false => postcard::to_extend(&self.replacements, bytes),
+        match (self.replacements.is_empty(), self.preference.names.is_empty()) {
+            (true, true) => Ok(bytes),
+            (false, true) => postcard::to_extend(&self.replacements, bytes),
+            (_, false) => postcard::to_extend(&(&self.replacements, &self.preference), bytes),
         }
     }
 
     pub(super) fn decode(bytes: &[u8]) -> postcard::Result<Roster> {
-        let (mut roster, rest): (Roster, _) = postcard::take_from_bytes(bytes)?;
+        let (mut roster, mut rest): (Roster, _) = postcard::take_from_bytes(bytes)?;
         if !rest.is_empty() {
-            roster.replacements = postcard::from_bytes(rest)?;
+            (roster.replacements, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            roster.preference = postcard::from_bytes(rest)?;
         }
         Ok(roster)
     }
@@ -253,6 +273,15 @@ mod tests {
         for length in plain.len() + 1..payload.len() {
             assert!(Membership::decode(&payload[..length]).is_err(), "{length} bytes");
         }
+    }
+
+    #[test]
+    fn the_preference_follows_the_replacements() {
+        let mut roster = Roster::default();
+        (roster.preference.names, roster.preference.from_us) = (vec!["n".into()], 5);
+        let bytes = roster.encode_after(Vec::new()).unwrap();
+        assert_eq!(bytes, b"\0\0\0\x01\x01n\x05");
+        assert_eq!(Roster::decode(&bytes), Ok(roster));
     }
 
     #[test]

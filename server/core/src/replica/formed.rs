@@ -46,9 +46,9 @@ mod status;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::internal::{NodeMessage, Sites};
 use raftkv_protocol::{Address, ErrorCode, GroupId, NodeId, PeerMessage, RaftMessage, Response};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
 use self::pause_detector::PauseDetector;
@@ -197,7 +197,7 @@ impl Formed {
             }
             // A statement arrives as its occasion.
             NodeMessage::Copy(_) | NodeMessage::Statement(_) => {}
-
+            NodeMessage::Offer { identity, able_ms } => peers.offer_received(core, now, identity, able_ms),
             NodeMessage::AskPieces(request) => self.repair.pieces_asked(core, *request),
             NodeMessage::Pieces(answer) => self.repair.pieces_answered(core, now, *answer),
         }
@@ -315,8 +315,12 @@ impl Formed {
         self.former_files.measured(&self.core, now, progress, out);
     }
 
+    /// A learner must not slow the voters, so it only falls behind.
     fn follower_lags(&mut self, now: Time, follower: NodeId, delay_ms: u32) {
-        if self.core.raft.progress(raft::NodeId(follower.0)).is_some() {
+        let (raft, follower) = (&self.core.raft, raft::NodeId(follower.0));
+        if raft.progress(follower).is_some()
+            && (raft.configuration().is_voter(follower) || mutant("learner_slows_the_leader"))
+        {
             self.writes
                 .follower_lags(now, Duration::from_millis(delay_ms.into()));
         }
@@ -495,6 +499,12 @@ impl Formed {
         self.pause_detector.look_around(&mut self.core, now);
         self.commit_writes.is_stopping = is_stopping;
         while self.act(now, out) {}
+        let is_ready = self.reads.is_caught_up()
+            && !is_stopping
+            && self.delays.backlog(&self.core, now).explanation().is_none();
+        if self.peers.follow_preference(&mut self.core, now, is_ready, out) {
+            while self.act(now, out) {}
+        }
         match self.unapplied.is_empty() {
             true => self.delays.clear(),
             false => self.delays.poll(&self.core, now, self.reads.is_caught_up(), out),
@@ -671,6 +681,10 @@ impl Formed {
     /// Answer to a request for the status of the scrub.
     pub(super) fn scrub_status(&self, now: Time) -> Response {
         self.integrity.status(&self.core, now)
+    }
+
+    pub(super) fn sites(&self, now: Time) -> Sites {
+        self.peers.sites(&self.core, now)
     }
 
     pub(super) fn scrub_progress(&self) -> ScrubStatus {

@@ -453,4 +453,24 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "written_cluster_of_one_given_up",
         "a cluster of one with written keys is given up without an operator",
     ),
+    (
+        "demoted_voter_promoted_again",
+        "the former voters of a switch become voters again without a request",
+    ),
+    (
+        "failing_member_preferred_at_once",
+        "a preferred member that keeps failing gets the leadership each time (R149)",
+    ),
+    (
+        "transfer_by_hand_undone",
+        "the preference takes back a transfer by hand at once (R149)",
+    ),
+    (
+        "silent_learner_has_no_lag",
+        "a leader reports no lag for a learner that lacks writes (R150)",
+    ),
+    (
+        "learner_slows_the_leader",
+        "the backlog of a learner makes the leader admit less work (R150)",
+    ),
 ];

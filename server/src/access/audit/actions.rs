@@ -2,6 +2,7 @@
 //! can appear.
 
 use raftkv_protocol::archive::ArchiveRequest;
+use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{
     AuthCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
     LimitScope, MemberCommand, NodeName, Password, Permission, PermissionKind, Promotion, ROOT, Request,
@@ -61,6 +62,12 @@ impl Action {
             Request::Member(command) => of_member(command),
             Request::Roster(roster) => match &**roster {
                 RosterRequest::Change(change) => of_roster(change),
+                RosterRequest::Place(Placement::Prefer(names)) => {
+                    Action::new("prefer leaders").with(list(names.iter().map(ToString::to_string)))
+                }
+                RosterRequest::Place(Placement::Voters(names)) => {
+                    Action::new("set voters").with(list(names.iter().map(ToString::to_string)))
+                }
                 other if other.is_change() => Action::new("change members"),
                 _ => return None,
             },

@@ -50,10 +50,12 @@ impl Reports {
 impl NodeLoop {
     /// Collects the statistics for metrics.
     pub(super) fn statistics(&self) -> Statistics {
+        let mut info = self.node.info();
+        info.sites = self.node.sites(self.clock.now());
         Statistics {
             node: self.node.statistics(self.clock.now()),
             backlog: self.node.backlog(self.clock.now()),
-            info: self.node.info(),
+            info,
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
             alarms: self.node.alarms(self.clock.now()),

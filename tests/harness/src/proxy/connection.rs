@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::rules::{Direction, Flow, Link, Rules};
-use super::speaker::{Speaker, speaker};
+use super::speaker::{Speaker, owner_of, speaker};
 
 /// Maximum number of chunks in transit per direction. Above it, the TCP window of the sender limits the flow.
 const CHUNKS: usize = 256;
@@ -35,8 +35,15 @@ pub(super) async fn carry(mut inbound: TcpStream, destination: Destination, rule
     let Ok((speaker, first)) = first_frame(&mut inbound).await else {
         return;
     };
+    let is_tls = first.starts_with(&[22, 3]);
+    let process = inbound
+        .peer_addr()
+        .ok()
+        .filter(|_| is_tls)
+        .and_then(|peer| owner_of(peer.port()));
     let way = Way {
         speaker,
+        process,
         destination: destination.node,
         rules,
     };
@@ -105,6 +112,8 @@ enum Heading {
 #[derive(Clone)]
 struct Way {
     speaker: Option<NodeId>,
+    /// The sender of a connection with TLS.
+    process: Option<u32>,
     destination: usize,
     rules: watch::Receiver<Rules>,
 }
@@ -112,7 +121,12 @@ struct Way {
 impl Way {
     /// Returns the current state of the link. Nodes may be introduced after they have connected.
     fn link(&self, rules: &Rules, heading: Heading) -> Link {
-        let Some(from) = self.speaker.and_then(|identity| rules.node(identity)) else {
+        let by_process = || rules.processes.get(&self.process?).copied();
+        let Some(from) = self
+            .speaker
+            .and_then(|identity| rules.node(identity))
+            .or_else(by_process)
+        else {
             return Link::default();
         };
         let there = Direction {

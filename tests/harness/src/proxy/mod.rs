@@ -83,6 +83,11 @@ impl Network {
         self.change(|rules| rules.introduce(identity, node));
     }
 
+    /// Names the process of a node. A connection with TLS shows its sender in no other way.
+    pub(crate) fn introduce_process(&self, process: u32, node: usize) {
+        self.change(|rules| rules.processes.extend([(process, node)]));
+    }
+
     /// Cuts one direction.
     pub fn cut(&self, from: usize, to: usize) {
         self.change(|rules| rules.link_mut(Direction { from, to }).flow = Flow::Cut);

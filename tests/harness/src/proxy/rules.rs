@@ -46,6 +46,7 @@ impl Direction {
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     nodes: BTreeMap<NodeId, usize>,
+    pub(super) processes: BTreeMap<u32, usize>,
     links: BTreeMap<Direction, Link>,
     /// Further delay of all connections in each direction, also of those whose sender is unknown.
     pub(super) distance: Duration,

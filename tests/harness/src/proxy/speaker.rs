@@ -1,5 +1,8 @@
 //! Sender of a connection, determined from its first frame.
 
+use std::fs;
+use std::path::PathBuf;
+
 use bytes::BytesMut;
 use raftkv_protocol::{FrameDecoder, HANDSHAKE_BYTES, NodeId, decode_hello};
 use tokio_util::codec::Decoder;
@@ -36,4 +39,29 @@ fn etcd_member(request: &str) -> Speaker {
     let member = head.lines().find_map(|line| line.strip_prefix("X-Server-From: "));
     let member = member.and_then(|member| u64::from_str_radix(member, 16).ok());
     member.map_or(Speaker::Other, |member| Speaker::Node(NodeId(member)))
+}
+
+/// The process that has the socket with this local port.
+pub(super) fn owner_of(port: u16) -> Option<u32> {
+    let (sockets, ending) = (fs::read_to_string("/proc/net/tcp").ok()?, format!(":{port:04X}"));
+    let rows = sockets
+        .lines()
+        .map(|line| Vec::from_iter(line.split_whitespace()));
+    let links = Vec::from_iter(
+        rows.filter(|row| row[1].ends_with(&ending))
+            .map(|row| PathBuf::from(format!("socket:[{}]", row[9]))),
+    );
+    let has_it = |process: &u32| {
+        let files = fs::read_dir(format!("/proc/{process}/fd"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        files
+            .flat_map(|file| fs::read_link(file.path()))
+            .any(|link| links.contains(&link))
+    };
+    let processes = fs::read_dir("/proc").ok()?.flatten();
+    processes
+        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+        .find(has_it)
 }

@@ -31,6 +31,9 @@ pub struct OperatorPlan {
     /// Requests by public id per minute; 0: none.
     #[serde(default)]
     pub roster_calls_per_minute: u64,
+    /// Preferences and switches of the voters per minute; 0: none.
+    #[serde(default)]
+    pub placements_per_minute: u64,
     /// Number of machines, the last ones, that do not take part in the bootstrap.
     pub spares: usize,
     /// How these machines are added.
@@ -101,6 +104,10 @@ pub enum Operation {
     },
     /// Sends a request that refers to members by their public ids.
     Roster(RosterCall),
+    /// Names the members that should lead.
+    Prefer(NodeSet),
+    /// Makes these members the voters, if a majority of them holds the data.
+    Voters(NodeSet),
 }
 
 /// Request of an operator who uses public ids.
@@ -154,6 +161,8 @@ impl Operation {
             | Operation::Move { .. }
             | Operation::Swap { .. }
             | Operation::Recover { .. }
+            | Operation::Prefer(_)
+            | Operation::Voters(_)
             | Operation::Roster(_) => self,
         }
     }
@@ -189,6 +198,9 @@ pub(super) fn draw_operators(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Roster, u64::MAX);
     if operators.changes_per_minute > 0 && rng.bool() {
         operators.roster_calls_per_minute = log_uniform(rng, 100, 1_000);
+    }
+    if rng.u32(..3) == 0 {
+        operators.placements_per_minute = log_uniform(rng, 10, 300);
     }
 }
 
@@ -283,6 +295,7 @@ pub(super) fn draw_operations(plan: &Plan) -> Vec<Step> {
     };
     steps.extend(repeat(plan, plan.operators.moves_per_minute, rng, &moves));
     steps.extend(draw_roster_calls(plan));
+    steps.extend(draw_placements(plan));
     let rng = &mut stream(plan.seed, Stream::Operators, 6);
     if plan.operators.spares_come == SparesCome::Named {
         steps.push(Step {
@@ -318,6 +331,18 @@ fn draw_roster_calls(plan: &Plan) -> Vec<Step> {
     let strikes = steps
         .iter()
         .filter_map(|step| strike_after(step, STRIKING, percent, rng));
+    steps.extend(Vec::from_iter(strikes));
+    steps
+}
+
+fn draw_placements(plan: &Plan) -> Vec<Step> {
+    let rng = &mut stream(plan.seed, Stream::Operators, 8);
+    let placement =
+        |rng: &mut Rng| [Operation::Prefer, Operation::Voters][rng.usize(..2)](NodeSet(rng.u8(..)));
+    let mut steps = repeat(plan, plan.operators.placements_per_minute, rng, &placement);
+    let strikes = steps
+        .iter()
+        .filter_map(|step| strike_after(step, STRIKING, plan.operators.strikes_percent, rng));
     steps.extend(Vec::from_iter(strikes));
     steps
 }

@@ -436,6 +436,10 @@ pub struct Swept {
     pub until_us: u64,
     /// Machines that must be the voters in the end, wherever the crash was.
     pub voters: super::schedule::NodeSet,
+    /// Likewise for the learners.
+    pub learners: super::schedule::NodeSet,
+    /// The machine that must lead then, if any.
+    pub leader: Option<usize>,
 }
 
 /// Boundary at which a process can be killed, counted from 1 within the range of the sweep.

@@ -8,6 +8,7 @@ mod moves;
 mod promises;
 mod rejoin;
 mod set;
+mod sites;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -41,6 +41,10 @@ impl Formed {
                 self.peers.take_request(now, ticket, Requested::ByName(command));
             }
             Request::Roster(roster) => match *roster {
+                RosterRequest::Place(placement) => match self.core.refusal_of_placements() {
+                    None => self.peers.take_request(now, ticket, Requested::Place(placement)),
+                    Some(message) => out.answer(ticket, self.core.refusal(ErrorCode::BadRequest, &message)),
+                },
                 // At version 1 the leader may be a build that cannot decode the request.
                 RosterRequest::Change(change) if self.core.members.version() > ClusterVersion::V1 => {
                     self.peers.take_request(now, ticket, Requested::ById(change));

@@ -75,8 +75,9 @@ impl Formed {
             if census.knows_a_cause() && !census.has_majority() {
                 return Some(format!("no leader is known, because {}", census.advice()));
             }
+            let recovery = census.recovery_by_a_survivor(core.is_voter()).unwrap_or_default();
             return Some(format!(
-                "no leader is known; {} of {voters} voters must be up and reach each other",
+                "no leader is known; {} of {voters} voters must be up and reach each other{recovery}",
                 voters / 2 + 1
             ));
         };
@@ -105,17 +106,26 @@ impl Formed {
 /// not enough: each quorum still needs a majority of the old voters, among which a lost member may be.
 fn is_counted(core: &Core) -> bool {
     planted!("ready_before_the_promotion" => return true);
-    let (committed, itself) = (
-        core.members.as_of(core.raft.commit()),
+    let ((index, committed), itself) = (
+        core.members.latest_as_of(core.raft.commit()),
         core.config.introduction.identity,
     );
+    // A learner that was meant to be one stays ready while it is promoted.
+    let before = index
+        .previous()
+        .filter(|_| committed.outgoing.is_some())
+        .map(|index| core.members.as_of(index));
     let votes = match &committed.outgoing {
         Some(old_voters) => old_voters.contains(&itself),
         None => committed
             .member(core.raft.id())
             .is_some_and(|member| member.voter),
     };
-    votes || committed.held.contains(&itself)
+    votes
+        || before
+            .into_iter()
+            .chain([committed])
+            .any(|members| members.held.contains(&itself))
 }
 
 /// Problem that an operator should fix although the node is ready.

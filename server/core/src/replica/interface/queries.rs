@@ -250,6 +250,12 @@ impl Replica {
         info
     }
 
+    /// The preferred leaders, and the lag of the learners.
+    #[must_use]
+    pub fn sites(&self, now: Time) -> raftkv_protocol::internal::Sites {
+        self.formed().map(|formed| formed.sites(now)).unwrap_or_default()
+    }
+
     /// Collects the statistics. This allocates memory, so it is meant for periodic collection and not for
     /// each request.
     #[must_use]

@@ -49,6 +49,7 @@ impl Replica {
                 let mut info = self.info();
                 info.warnings
                     .extend(self.warnings(now).into_iter().map(|warning| warning.text));
+                info.sites = self.sites(now);
                 Answer::NodeInfo(info)
             }
             Request::Roster(roster) if !roster.is_change() => Answer::Roster(Ok(self.member_list()).into()),

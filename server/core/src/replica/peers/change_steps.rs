@@ -254,7 +254,7 @@ fn with_learner(current: &Membership, theirs: &Introduction) -> Membership {
     current.towards(members)
 }
 
-fn named<'a>(current: &'a Membership, name: &NodeName) -> Result<&'a Member, Unfit> {
+pub(super) fn named<'a>(current: &'a Membership, name: &NodeName) -> Result<&'a Member, Unfit> {
     current.named(name).ok_or_else(|| {
         let names: Vec<_> = current.members.iter().map(|member| &*member.name.0).collect();
         format!("no member is named {name}; the members are {}", names.join(", "))

@@ -14,6 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{
     Address, Answer, ClusterVersion, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request,
     Response, RosterChange, RosterError, RosterRequest, Urls,
@@ -48,6 +49,7 @@ pub(super) const IN_PROGRESS: &str =
 pub(in crate::replica) enum Requested {
     ByName(MemberCommand),
     ById(RosterChange),
+    Place(Placement),
 }
 
 impl Requested {
@@ -55,20 +57,23 @@ impl Requested {
         match self.clone() {
             Requested::ByName(command) => Request::Member(command),
             Requested::ById(change) => Request::Roster(RosterRequest::Change(change).into()),
+            Requested::Place(placement) => Request::Roster(RosterRequest::Place(placement).into()),
         }
     }
 
     fn by_name(&self) -> Option<&MemberCommand> {
         match self {
             Requested::ByName(command) => Some(command),
-            Requested::ById(_) => None,
+            Requested::ById(_) | Requested::Place(_) => None,
         }
     }
 
     /// The answer after the change is committed.
     fn answer(&self, core: &Core) -> Answer {
         match self {
-            Requested::ByName(_) => Answer::Members(core.members.as_of(core.raft.commit()).members.clone()),
+            Requested::ByName(_) | Requested::Place(_) => {
+                Answer::Members(core.members.as_of(core.raft.commit()).members.clone())
+            }
             Requested::ById(_) => Answer::Roster(Ok(core.member_list()).into()),
         }
     }
@@ -102,6 +107,8 @@ pub(in crate::replica) enum Stage {
     Proposed(NodeId),
     /// The change of a request by public id was proposed.
     ProposedById,
+    /// A [`Placement`] was proposed at this index.
+    Placed(Index),
     /// This node is transferring its leadership.
     HandingOver,
 }
@@ -131,6 +138,8 @@ pub(super) struct Changes {
     pub(super) growth: BTreeMap<NodeId, Introduction>,
     /// Index of the last complete change that was logged.
     pub(super) reported: Index,
+    /// The last term in which this leader has begun a transfer before its demotion.
+    pub(super) handed_over_in: Option<raft::Term>,
 }
 
 impl Changes {
@@ -142,6 +151,7 @@ impl Changes {
             urls: BTreeMap::new(),
             growth: BTreeMap::new(),
             reported,
+            handed_over_in: None,
         }
     }
 
@@ -254,6 +264,7 @@ impl Peers {
         let command = match change.command.clone() {
             Requested::ByName(command) => command,
             Requested::ById(by_id) => return self.look_at_roster_change(core, now, change, &by_id),
+            Requested::Place(placement) => return self.look_at_placement(core, now, change, &placement),
         };
         if self.has_happened(core, &command, change.stage) {
             return Look::Done;
@@ -289,7 +300,7 @@ impl Peers {
                 core.raft.leader().is_some_and(|leader| leader != core.raft.id())
             }
             (MemberCommand::TransferLeader { .. }, _)
-            | (_, Stage::Fresh | Stage::ProposedById | Stage::HandingOver) => false,
+            | (_, Stage::Fresh | Stage::ProposedById | Stage::Placed(_) | Stage::HandingOver) => false,
             (MemberCommand::Add { .. } | MemberCommand::Replace { .. }, Stage::Proposed(subject)) => {
                 committed.member(raft::NodeId(subject.0)).is_some()
             }
@@ -404,7 +415,7 @@ impl Peers {
 
     fn change_too_late(&self, core: &Core, now: Time, change: &PendingChange) -> Response {
         match (change.command.by_name(), change.stage) {
-            (_, Stage::Proposed(_) | Stage::ProposedById) => core.refusal(
+            (_, Stage::Proposed(_) | Stage::ProposedById | Stage::Placed(_)) => core.refusal(
                 ErrorCode::OutcomeUnknown,
                 "the change was proposed but is not complete yet: check the member list before you retry",
             ),

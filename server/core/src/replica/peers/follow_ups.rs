@@ -25,6 +25,9 @@ impl Peers {
             mark("leaving a joint configuration that is not the latest one was put off");
             return;
         }
+        if self.hand_over_before_demotion(core, now) {
+            return;
+        }
         // If the proposal is refused, the core asks again with the next heartbeat.
         if self
             .propose_membership(core, now, &next, ChangeChecks::SafetyAlone)

@@ -109,7 +109,7 @@ impl Relief {
     }
 
     /// Returns whether the disks that `successor` needs for its election work now. Begins a probe to find that out.
-    fn can_win(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
+    pub(super) fn can_win(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
         let matched = core.raft.progress(successor).and_then(|peer| peer.matched);
         let is_stored = |core: &Core, index| matched.min(Some(core.raft.commit())) >= Some(index);
         planted!("successor_judged_by_past_writes" => return is_stored(core, core.raft.persisted_index().next()));

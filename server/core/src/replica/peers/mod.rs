@@ -12,12 +12,15 @@
 //! new_nodes.rs         cluster versions of nodes without a log
 //! changes.rs           membership requests; roster_changes.rs has those by public id
 //! change_steps.rs      the configuration that each request leads to
+//! placement.rs         requests for preferred leaders and for a switch of the voters
 //! follow_ups.rs        automatic membership changes
 //! raising.rs           requests to raise the cluster version
 //! presence.rs          announcements of addresses and incarnations; urls.rs has those of URLs
 //! reachability.rs      members that cannot reach this node
 //! rooms.rs             the disk space of the members
 //! planned_transfer.rs  transfers of leadership on request, and before a stop
+//! preference.rs        transfers of leadership to a preferred member
+//! lags.rs              the lag of learners
 //! forced_transfer.rs   transfers of leadership away from a node that cannot work
 //! ```
 
@@ -28,8 +31,11 @@ mod follow_ups;
 mod forced_transfer;
 mod introductions;
 mod joining;
+mod lags;
 pub(super) mod new_nodes;
+mod placement;
 mod planned_transfer;
+mod preference;
 mod presence;
 mod raising;
 pub(super) mod reachability;
@@ -74,6 +80,8 @@ pub(super) struct Peers {
     relief: Relief,
     raising: Raising,
     new_nodes: NewNodes,
+    offers: preference::Offers,
+    lags: lags::Lags,
 }
 
 impl Peers {
@@ -89,6 +97,8 @@ impl Peers {
             relief: Relief::default(),
             raising: Raising::default(),
             new_nodes: NewNodes::default(),
+            offers: preference::Offers::default(),
+            lags: lags::Lags::new(),
         }
     }
 
@@ -141,6 +151,7 @@ impl Peers {
         forwarded.extend(self.drive_raises(core, now, out));
         self.report_stuck_work(core, now, out);
         self.seek_relief(core, now, out);
+        self.follow_lags(core, now);
         self.tell_presence(core, now, out);
         self.call_silent_members(core, now, out);
         self.call_candidates(core, now, out);

@@ -1,11 +1,12 @@
 //! Planned transfers of leadership: at the request of an operator, and before this node is removed or stops.
 
-use raftkv_protocol::NodeName;
+use raftkv_protocol::{Member, NodeName};
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{self as raft, Time};
+use raftkv_raft::{self as raft, ChangeChecks, Time};
 
 use super::Peers;
-use super::changes::{Look, PendingChange, Stage};
+use super::changes::{Look, PendingChange, Stage, propose_with_roster};
+use super::preference::{SUSPENSION, is_preferred};
 use crate::replica::shared::core::Core;
 
 impl Peers {
@@ -37,6 +38,9 @@ impl Peers {
                 None => return Look::Refused(format!("no member is named {name}")),
             },
         };
+        if !self.suspend_preference(core, now, change, target) {
+            return Look::Waits;
+        }
         match core.raft.transfer(now, target) {
             Ok(()) => {
                 change.stage = Stage::HandingOver;
@@ -51,6 +55,39 @@ impl Peers {
             }
             Err(raft::TransferError::UnderWay { .. } | raft::TransferError::NotLeader { .. }) => Look::Waits,
         }
+    }
+
+    /// Stores that the preference must not undo a transfer to `target`. Returns whether that is done or needless.
+    fn suspend_preference(
+        &self,
+        core: &mut Core,
+        now: Time,
+        change: &PendingChange,
+        target: raft::NodeId,
+    ) -> bool {
+        let (members, preference) = (core.members.current(), &core.members.roster().preference);
+        let is_other = |member: &Member| member.voter && !preference.names.contains(&member.name);
+        let until_us = core.log_time_now_us(now) + SUSPENSION.as_micros() as u64;
+        // A suspension counts if it has begun about when the request arrived, or later.
+        let waited_us = now.since(change.since).as_micros() as u64 + 1_000_000;
+        if preference.names.is_empty() || !members.member(target).is_some_and(is_other) {
+            return true;
+        }
+        if preference.from_us + waited_us >= until_us {
+            return core.members.is_unchanged_after(core.raft.commit());
+        }
+        if self.may_change(core) {
+            let (members, mut roster) = (members.clone(), core.members.roster().clone());
+            roster.preference.from_us = until_us;
+            // After a refusal the next look repeats it.
+            let _ = propose_with_roster(
+                core,
+                now,
+                (&members, &roster, core.members.version()),
+                ChangeChecks::SameMembers,
+            );
+        }
+        false
     }
 
     /// Transfers leadership before this node is removed; the next leader then removes it.
@@ -77,11 +114,16 @@ impl Peers {
         }
     }
 
-    /// The best next leader, preferably one with enough disk space and no stuck work.
-    fn successor(&self, core: &Core, now: Time) -> Option<raft::NodeId> {
-        let fit = core
-            .raft
-            .best_successor_of(now, |peer| self.relief.is_fit(now, peer.peer));
-        fit.or_else(|| core.raft.best_successor(now))
+    /// The best next leader, preferably one with enough disk space and no stuck work, and of those a preferred one.
+    pub(super) fn successor(&self, core: &Core, now: Time) -> Option<raft::NodeId> {
+        let fit = |is_wanted: &dyn Fn(raft::NodeId) -> bool| {
+            core.raft.best_successor_of(now, |peer| {
+                self.relief.is_fit(now, peer.peer) && is_wanted(peer.peer)
+            })
+        };
+        let preferred = fit(&|node| is_preferred(core, now, node));
+        preferred
+            .or_else(|| fit(&|_| true))
+            .or_else(|| core.raft.best_successor(now))
     }
 }

@@ -19,8 +19,10 @@ use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or
 use crate::membership::{Membership, Roster};
 use crate::replica::shared::core::Core;
 
-/// Least time for which a change waits for a live majority. A leader that has just taken over has not heard all voters yet.
-const MAJORITY_WAIT: Duration = Duration::from_millis(500);
+/// Time for which a change waits for a live majority. A leader that has just taken over has not heard all voters yet.
+pub(super) fn majority_wait(core: &Core) -> Duration {
+    Duration::from_millis(500).max(core.config.raft.election_timeout / 2)
+}
 
 /// The next step of a request.
 enum Step {
@@ -59,14 +61,14 @@ impl Peers {
             Err(error) => return Look::Declined(error),
         };
         let version = core.members.version();
-        let majority_wait = MAJORITY_WAIT.max(core.config.raft.election_timeout / 2);
+
         match propose_with_roster(core, now, (&members, &roster, version), checks) {
             Ok(()) => {
                 pending.stage = Stage::ProposedById;
                 Look::Waits
             }
             Err(ChangeError::NotCaughtUp { .. }) => Look::Declined(RosterError::NotCaughtUp),
-            Err(ChangeError::QuorumNotAlive { .. }) if now.since(pending.since) < majority_wait => {
+            Err(ChangeError::QuorumNotAlive { .. }) if now.since(pending.since) < majority_wait(core) => {
                 Look::Waits
             }
             Err(ChangeError::QuorumNotAlive { .. }) => Look::Declined(RosterError::NoLiveMajority),

@@ -61,8 +61,11 @@ fn lease_for_reads(core: &Core, now: Time) -> Option<LeaderLease> {
         return None;
     }
     let lease = core.raft.lease(now)?;
-    let others = core.raft.configuration().members();
-    let others = others.into_iter().filter(|member| *member != core.raft.id());
+    let configuration = core.raft.configuration();
+    let others = configuration
+        .members()
+        .into_iter()
+        .filter(|member| *member != core.raft.id() && configuration.is_voter(*member));
     let ours = lease_drift_ppm(core.config.raft.leader_leases);
     let agree = core
         .presences

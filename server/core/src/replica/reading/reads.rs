@@ -25,6 +25,9 @@ use crate::replica::shared::outbox::{Outbox, Ticket};
 /// Time after which an unconfirmed batch is tried again, unless a leader becomes known before that.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Interval at which a learner asks for a read index without a read, so that it knows its lag.
+const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Maximum number of batches in flight: twice as many as leave in one round trip.
 const MAX_ASKED_BATCHES: usize = 16;
 
@@ -121,6 +124,7 @@ pub(crate) struct Reads {
     confirmed: VecDeque<(Index, Batch)>,
     next_id: ReadId,
     retry_at: Time,
+    asked_at: Time,
     /// Not later than the first timeout of a read.
     until: Time,
     readiness: Readiness,
@@ -136,6 +140,7 @@ impl Reads {
             confirmed: VecDeque::new(),
             next_id: ReadId(1),
             retry_at: Time(0),
+            asked_at: Time(0),
             until: Time::NEVER,
             readiness: Readiness::Wanted,
             spare: Vec::new(),
@@ -170,6 +175,9 @@ impl Reads {
     /// Time at which the next batch can be requested, if a leader is known.
     fn next_question(&self, core: &Core) -> Time {
         let is_wanted = !self.gathering.is_empty() || self.readiness == Readiness::Wanted;
+        if !is_wanted && self.asked.is_empty() && !core.is_voter() && core.mode().outage.is_none() {
+            return self.asked_at.after(LEARNER_INTERVAL).max(self.retry_at);
+        }
         if !is_wanted || self.asked.len() >= MAX_ASKED_BATCHES {
             return Time::NEVER;
         }
@@ -185,7 +193,7 @@ impl Reads {
     /// Notes that a read index was requested for the gathered batch.
     fn note_asked(&mut self, now: Time) {
         let id = self.next_id;
-        self.next_id = ReadId(id.0 + 1);
+        (self.next_id, self.asked_at) = (ReadId(id.0 + 1), now);
         self.asked.push_back(Batch {
             id,
             asked_at: now,

@@ -108,6 +108,11 @@ impl Core {
         Reason::version_too_low(needed, self.members.version())
     }
 
+    /// The reason why no preference and no switch of the voters is possible. An older leader could not decode the request.
+    pub(crate) fn refusal_of_placements(&self) -> Option<String> {
+        (self.members.version() < ClusterVersion::V5).then(|| self.needs_version(ClusterVersion::V5))
+    }
+
     /// Public id of this node, if its log or its admission shows one.
     pub(crate) fn member_id(&self) -> Option<MemberId> {
         self.members

@@ -101,3 +101,16 @@ fn writes_that_wait_for_their_turn_go_to_the_next_leader() {
     cluster.rejoin(leader);
     assert_eq!(code(&cluster.wait(tokens[1])), None);
 }
+
+#[test]
+fn r150_the_backlog_of_a_learner_delays_no_write() {
+    let mut cluster = super::sites::two_sites(4);
+    let leader = cluster.leader().expect("a leader");
+    cluster.silence_base(3);
+    assert_eq!(code(&cluster.call(leader, range())), None);
+    cluster.run_for(Duration::from_millis(300));
+    let value = "v".repeat(900_000);
+    let large = [(); 8].map(|()| cluster.ask(leader, put("large", &value)));
+    cluster.run_for(Duration::from_millis(10));
+    assert_eq!(cluster.answer(large[7]).map(code), Some(None));
+}

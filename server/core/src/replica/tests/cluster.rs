@@ -71,6 +71,8 @@ pub(super) struct Cluster {
     /// Time that a peer message takes, and the senders of all of them so far.
     pub(super) distance: Duration,
     pub(super) senders: Vec<usize>,
+    /// The machines of a second site, and the further time that a message between the sites takes.
+    pub(super) far: (Vec<usize>, Duration),
     /// Machines with a released build, which exchanges no messages about versions.
     pub(super) old_builds: Vec<usize>,
     pub(super) history_defaults: crate::replica::HistoryDefaults,
@@ -132,6 +134,7 @@ impl Cluster {
             rng: fastrand::Rng::with_seed(seed),
             loss: 0.0,
             distance: DELAY,
+            far: Default::default(),
             senders: Vec::new(),
             deaf: None,
             isolated: BTreeSet::new(),

@@ -32,6 +32,7 @@ mod reservations;
 mod restoring;
 mod scrub;
 mod several_keys;
+mod sites;
 mod snapshots;
 mod sources;
 mod space;

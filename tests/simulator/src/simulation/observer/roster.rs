@@ -25,6 +25,8 @@ pub(super) struct Rosters {
     open: Vec<RosterChange>,
     /// Commands by name. They can explain the same changes of members.
     by_name: Vec<MemberCommand>,
+    /// The voters that requests have named.
+    switches: Vec<Vec<NodeName>>,
     /// URLs with which the processes were started.
     advertised: Vec<(NodeName, Urls)>,
 }
@@ -129,6 +131,15 @@ fn explains(list: &MemberList, change: &RosterChange, error: RosterError) -> boo
     }
 }
 
+/// Checks that a switch of the voters changes only the role of a member, and holds each learner.
+fn check_switched(old: &ListedMember, new: &ListedMember) -> Result<(), String> {
+    let is_held = new.member.voter || new.promotion == Promotion::Asked;
+    match is_held && (old.id, &old.urls) == (new.id, &new.urls) {
+        true => Ok(()),
+        false => Err(format!("a switch has turned {old:?} into {new:?}")),
+    }
+}
+
 /// Returns whether a list shows the result of a change.
 fn shows(list: &MemberList, change: &RosterChange) -> bool {
     let urls = peer_urls(list);
@@ -175,9 +186,22 @@ impl Rosters {
         if peer_urls(after).len() != after.members.len() + after.reservations.len() {
             return Err("an id is used twice".to_owned());
         }
+        let has_voters = |names: &Vec<NodeName>| {
+            after
+                .members
+                .iter()
+                .all(|new| new.member.voter == names.contains(&new.member.name))
+        };
+        let is_switch = self.switches.iter().any(has_voters);
         for new in &after.members {
             let identity = new.member.identity;
             match before.members.iter().find(|old| old.member.identity == identity) {
+                Some(old)
+                    if is_switch
+                        && (old.member.voter, old.promotion) != (new.member.voter, new.promotion) =>
+                {
+                    check_switched(old, new)?
+                }
                 Some(old) => self.check_member(before, old, new)?,
                 None => match member(before, new.id) {
                     Some(old) => check_successor(old, new)?,
@@ -222,8 +246,8 @@ impl Rosters {
         new: &ListedMember,
     ) -> Result<(), String> {
         let name = &new.member.name;
-        if new.id != old.id || (!new.member.voter && new.promotion != old.promotion) {
-            return Err(format!("{name} has another id or time of promotion"));
+        if new.id != old.id || (!new.member.voter && (old.member.voter || new.promotion != old.promotion)) {
+            return Err(format!("{name} has another id, role or time of promotion"));
         }
         let promotes = |command: &MemberCommand| matches!(command, MemberCommand::Promote { name: of, .. } if of == name);
         if new.member.voter && old.promotion == Promotion::Asked && !self.was_commanded(promotes) {
@@ -342,6 +366,11 @@ impl Observer {
         if !self.rosters.by_name.contains(command) {
             self.rosters.by_name.push(command.clone());
         }
+    }
+
+    /// Records a request to make these members the voters.
+    pub(crate) fn switch_sent(&mut self, names: &[NodeName]) {
+        self.rosters.switches.push(names.to_vec());
     }
 
     /// Records a request by public id.

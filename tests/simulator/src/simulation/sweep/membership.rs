@@ -8,7 +8,7 @@ use raftkv_protocol::{Force, Promotion};
 use super::{Sweep, operations, swept_plan};
 use crate::simulation::operators::{Operation, SparesCome};
 use crate::simulation::plan::Plan;
-use crate::simulation::schedule::{Action, Remains, Scenario, Step};
+use crate::simulation::schedule::{Action, NodeSet, Remains, Scenario, Step};
 
 /// Time of the first request of the operator, in microseconds.
 const ASKED_US: u64 = 700_000;
@@ -67,6 +67,23 @@ pub(super) fn sweeps() -> Vec<Sweep> {
                 "leader hands over before it is removed",
                 "joint configuration left",
             ],
+        },
+        Sweep {
+            name: "switch",
+            what: "the voters become learners, and the learners voters",
+            scenario: switching(),
+            disks: &[],
+            marks: &[
+                "leader hands over before it is demoted",
+                "joint configuration left",
+            ],
+        },
+        Sweep {
+            name: "preference",
+            what: "the leadership moves to a preferred member",
+            scenario: preferring(),
+            disks: &[],
+            marks: &["leader hands over to a preferred member"],
         },
         Sweep {
             name: "growth",
@@ -142,6 +159,33 @@ fn removing_the_leader() -> Scenario {
 
 /// First leader of these four nodes: the bootstrapping node. A mark confirms that it leads.
 const FIRST_LEADER: usize = 0;
+
+fn switching() -> Scenario {
+    let (first, second) = (NodeSet::of(&[0, 1]), NodeSet::of(&[2, 3]));
+    let mut plan = swept_plan(4, LENGTH_US, (ASKED_US, ASKED_US + 100_000), &[2, 3]);
+    plan.swept.iter_mut().for_each(|swept| swept.learners = first);
+    let mut steps = asked_again(|_| Operation::Voters(second));
+    let action = Action::Operate {
+        operation: Operation::Voters(first),
+        via: FIRST_LEADER,
+        patience_us: 150_000,
+    };
+    steps.push(Step {
+        at_us: ASKED_US - 200_000,
+        action,
+    });
+    steps.extend(operations(400_000, 40, 4));
+    scenario(plan, steps)
+}
+
+fn preferring() -> Scenario {
+    let mut plan = swept_plan(3, LENGTH_US, (ASKED_US, ASKED_US + 1_700_000), &[0, 1, 2]);
+    plan.swept.iter_mut().for_each(|swept| swept.leader = Some(2));
+    let mut steps = asked_again(|_| Operation::Prefer(NodeSet::of(&[2])));
+    steps.truncate(3);
+    steps.extend(operations(1_500_000, 40, 3));
+    scenario(plan, steps)
+}
 
 fn growing() -> Scenario {
     let from_us = 200_000;

@@ -172,6 +172,8 @@ fn swept_plan(nodes: usize, length_us: u64, (from_us, until_us): (u64, u64), vot
         from_us,
         until_us,
         voters: NodeSet::of(voters),
+        learners: NodeSet(0),
+        leader: None,
     });
     plan
 }

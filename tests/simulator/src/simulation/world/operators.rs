@@ -16,8 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use raftkv_core::membership::Membership;
+use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{
-    Address, Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response,
+    Address, Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response, RosterRequest,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Configuration, NodeId};
@@ -27,7 +28,7 @@ use super::wire::answer_words;
 use super::{Happening, Micros, World};
 use crate::simulation::observer::RosterRequestSent;
 use crate::simulation::operators::Operation;
-use crate::simulation::schedule::Remains;
+use crate::simulation::schedule::{NodeSet, Remains};
 use crate::simulation::trace::Traced;
 
 /// Time for which a machine is down while it gets an empty disk or other flags.
@@ -74,6 +75,8 @@ impl World {
         }
         if let Operation::Roster(call) = operation {
             self.call_roster(call, via, patience_us);
+        } else if let Operation::Prefer(nodes) | Operation::Voters(nodes) = operation {
+            self.place(nodes, matches!(operation, Operation::Voters(_)), via, patience_us);
         } else if let Some(command) = self.command_for(operation) {
             self.command(command, via, patience_us);
         }
@@ -113,8 +116,32 @@ impl World {
                 self.swap_addresses(node, other);
                 None
             }
-            Operation::Roster(_) => None,
+            Operation::Roster(_) | Operation::Prefer(_) | Operation::Voters(_) => None,
         }
+    }
+
+    /// Prefers the members on these machines, or makes them the voters.
+    fn place(&mut self, nodes: NodeSet, are_voters: bool, via: usize, patience_us: Micros) {
+        let slots = (0..self.machines.len()).filter(|slot| nodes.contains(*slot));
+        let (names, members): (Vec<_>, Vec<_>) = slots
+            .filter_map(|slot| Some((self.machines[slot].name.clone(), self.member_in(slot)?)))
+            .unzip();
+        let has_data = has_lasting_quorum(&Configuration::of_voters(members), &self.good_identities());
+        if !self.is_reachable(via) || (are_voters && !has_data) {
+            return;
+        }
+        let operation = self.next_operation_id();
+        let placement = match are_voters {
+            true => {
+                self.expect_change(operation, (None, None), patience_us);
+                self.observer.switch_sent(&names);
+                Placement::Voters(names)
+            }
+            false => Placement::Prefer(names),
+        };
+        self.trace_operation(via, operation, &placement);
+        let request = Request::Roster(RosterRequest::Place(placement).into());
+        self.hand(via, Waiting::Operator(operation), request, patience_us);
     }
 
     pub(super) fn command_to_leave(&mut self, node: usize, force: Force) -> Option<MemberCommand> {

@@ -99,7 +99,8 @@ impl World {
     /// foresee. The remaining machines only have to keep the safety invariants.
     fn quorum_is_lost(&mut self) {
         let may_be_lost = self.was_recovered || self.observer.has_accused();
-        if self.scenario.plan.operators.changes_per_minute == 0 && !may_be_lost {
+        let operators = &self.scenario.plan.operators;
+        if operators.changes_per_minute + operators.placements_per_minute == 0 && !may_be_lost {
             let what = "no majority holds its data: more was lost than the plan allows".to_owned();
             self.observer.violate("I20", None, what);
         }
@@ -398,17 +399,25 @@ impl World {
         (!is_one).then(|| format!("the healed core {core:?} does not agree on one state: {states:?}"))
     }
 
-    /// Returns the difference from the expected voters, if a sweep defines them.
+    /// Returns the difference from the expected voters and leader, if a sweep defines them.
     fn wrong_voters(&self) -> Option<String> {
-        let wanted = self.scenario.plan.swept.as_ref()?.voters;
-        let machines = self
-            .machines
-            .iter()
-            .filter(|machine| wanted.contains(machine.slot));
-        let wanted = Configuration::of_voters(machines.map(|machine| NodeId(machine.identity.0)));
-        let decided = self.observer.decided_configuration();
-        let is_so = decided.is_some_and(|decided| **decided == wanted);
-        (!is_so).then(|| format!("{decided:?} was committed last, expected was {wanted:?}"))
+        let swept = self.scenario.plan.swept.as_ref()?;
+        let identities = |nodes: NodeSet| {
+            let machines = self
+                .machines
+                .iter()
+                .filter(move |machine| nodes.contains(machine.slot));
+            machines.map(|machine| NodeId(machine.identity.0))
+        };
+        let wanted = Configuration {
+            learners: identities(swept.learners).collect(),
+            ..Configuration::of_voters(identities(swept.voters))
+        };
+        let (decided, leader) = (self.observer.decided_configuration(), self.leader());
+        let is_so = decided.is_some_and(|decided| **decided == wanted)
+            && (swept.leader.is_none() || swept.leader == leader);
+        (!is_so)
+            .then(|| format!("{decided:?} was committed last and {leader:?} leads; expected was {wanted:?}"))
     }
 
     /// Returns whether a machine is a member in the latest committed configuration. Until a cluster exists,

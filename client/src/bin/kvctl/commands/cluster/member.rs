@@ -72,7 +72,25 @@ pub(crate) enum Action {
         force: bool,
     },
     Set(SetMembers),
+    /// Name the members that should lead; without names, clear the list
+    ///
+    /// Leadership moves to one of them whenever it is a healthy voter and has caught up. `kvctl status` shows the list.
+    Prefer {
+        /// Names of the members
+        #[arg(value_name = "NAME", value_parser = set::parse_name)]
+        names: Vec<NodeName>,
+    },
+    /// Make exactly these members the voters, and all others learners, in one change
+    ///
+    /// New voters must have caught up, and a majority of the listed members must answer. No member is removed.
+    Voters {
+        /// Names of all voters
+        #[arg(value_name = "NAME", required = true, value_parser = set::parse_name)]
+        names: Vec<NodeName>,
+    },
     /// Transfer leadership to another member
+    ///
+    /// A transfer to a member that is not preferred suspends the preference for 10 minutes.
     TransferLeader {
         /// Name of the new leader. Default: the member that can take over soonest
         name: Option<String>,
@@ -82,8 +100,14 @@ pub(crate) enum Action {
 impl MemberArguments {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client()?;
-        if let Action::Set(set) = &self.action {
-            output::write_change(&printed(options.output, &set.run(&client).await?, &[]))?;
+        let members = match &self.action {
+            Action::Set(set) => Some(set.run(&client).await?),
+            Action::Prefer { names } => Some(client.prefer_leaders(names.clone()).await?),
+            Action::Voters { names } => Some(client.set_voters(names.clone()).await?),
+            _ => None,
+        };
+        if let Some(members) = members {
+            output::write_change(&printed(options.output, &members, &[]))?;
             return Ok(Outcome::Done);
         }
         if let Action::Remove { name, .. } = &self.action
@@ -117,11 +141,11 @@ impl MemberArguments {
 }
 
 impl Action {
-    /// Returns the command to send to the cluster, or `None` if the action is not a single change.
+    /// Returns the command to send to the cluster, or `None` if the action is no [`MemberCommand`].
     fn command(&self) -> Option<MemberCommand> {
         let node = |name: &String| NodeName::from(name.as_str());
         Some(match self {
-            Action::List | Action::Set(_) => return None,
+            Action::List | Action::Set(_) | Action::Prefer { .. } | Action::Voters { .. } => return None,
             Action::Add {
                 name,
                 address,

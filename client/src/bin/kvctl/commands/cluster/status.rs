@@ -1,6 +1,7 @@
 //! `kvctl status`
 
 mod repeating;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
@@ -28,7 +29,8 @@ const NARROW_COLUMNS: usize = 80;
 
 /// Print the status of all nodes
 ///
-/// Asks every endpoint, and every member that they report, for its own status. An administrator also gets the rate limits.
+/// Asks every endpoint, and every member that they report, for its own status. It also shows the lag of each learner, and
+/// the preferred leaders. An administrator also gets the rate limits.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// Wait up to this time until the cluster is ready, such as 30s; else exit with 3. It needs a leader, and all
@@ -164,6 +166,11 @@ impl Survey {
             if !is_of_another(status, self.cluster) {
                 infos.entry(status.name.to_string()).or_insert(node.info.as_ref());
             }
+        }
+        if let Some((status, info)) = most_current(&self.nodes, self.cluster) {
+            sites::remarks(&self.nodes, status, &info.sites)
+                .iter()
+                .for_each(|remark| eprintln!("{remark}"));
         }
         self.limits.remarks().for_each(|remark| eprintln!("{remark}"));
         let infos: Vec<_> = self.members.keys().map(|name| *infos.get(name)?).collect();
@@ -314,6 +321,15 @@ fn main_cluster(nodes: &[Found]) -> Option<ClusterId> {
     largest.map(|(cluster, _)| cluster)
 }
 
+/// The answers of the leader, or else of the node that has committed the most.
+fn most_current(nodes: &[Found], cluster: Option<ClusterId>) -> Option<(&NodeStatus, &NodeInfo)> {
+    let answers = nodes
+        .iter()
+        .filter_map(|node| node.outcome.as_ref().ok().zip(node.info.as_ref()));
+    let ours = answers.filter(|(status, _)| status.cluster == cluster);
+    ours.max_by_key(|(status, _)| (status.role == RoleName::Leader, status.commit_index))
+}
+
 fn is_of_another(status: &NodeStatus, cluster: Option<ClusterId>) -> bool {
     status.cluster.is_some() && status.cluster != cluster
 }
@@ -452,9 +468,9 @@ fn readiness(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) -> S
 }
 
 fn json(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<ClusterId>) -> Value {
-    let nodes: Vec<Value> = nodes
-        .iter()
-        .map(|node| match &node.outcome {
+    let current = most_current(nodes, cluster);
+    let document = |node: &Found| {
+        let mut document = match &node.outcome {
             Ok(status) => status_json(node, status, cluster),
             Err(error) => json!({
                 "id": name_at(members, &node.address),
@@ -462,9 +478,21 @@ fn json(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Clu
                 "reachable": false,
                 "error": why(error),
             }),
-        })
-        .collect();
-    json!({ "members": nodes })
+        };
+        let cluster_of = node.outcome.as_ref().ok().or(current.map(|(status, _)| status));
+        let lag = cluster_of
+            .zip(document["id"].as_str())
+            .and_then(|(status, name)| sites::lag(nodes, status, name));
+        if let Some(seconds) = lag {
+            document["lag_seconds"] = json!(seconds);
+        }
+        document
+    };
+    let mut all = json!({ "members": Vec::from_iter(nodes.iter().map(document)) });
+    if let Some((_, info)) = current.filter(|(_, info)| !info.sites.preferred.is_empty()) {
+        all["preferred_leaders"] = json!(info.sites.preferred);
+    }
+    all
 }
 
 /// Returns the fields of `GET /status`, with the endpoint that answered.

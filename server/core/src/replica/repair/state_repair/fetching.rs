@@ -131,14 +131,23 @@ impl Fetching {
         }
     }
 
-    /// Chooses the next member in the order of identities. Two damaged nodes start at different ones.
+    /// Chooses the next member in the order of identities. Two damaged nodes start at different ones. Those of another
+    /// role come last, because they may be at another site.
     fn choose_member(&mut self, core: &Core, now: Time) {
         let own = core.raft.id();
-        let after = self.asked.unwrap_or(own);
-        let members = core.raft.configuration().members().into_iter();
-        let next = members
-            .filter(|member| *member != own)
-            .min_by_key(|member| (*member <= after, *member));
+        let configuration = core.raft.configuration();
+        let rank = |member: raft::NodeId| {
+            (
+                configuration.is_voter(member) != core.is_voter(),
+                member < own,
+                member,
+            )
+        };
+        let others = configuration
+            .members()
+            .into_iter()
+            .filter(|member| *member != own);
+        let next = others.min_by_key(|member| (Some(rank(*member)) <= self.asked.map(rank), rank(*member)));
         self.asked = next;
         let request = BackupRequest::Begin;
         planted!("repair_takes_a_stale_backup" => let request = planted::begin_stale());

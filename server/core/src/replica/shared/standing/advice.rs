@@ -21,6 +21,8 @@ pub(crate) struct Census<'a> {
     foreign: Vec<&'a str>,
     /// Whether this node is a voter without a usable log.
     has_lost_itself: bool,
+    /// Number of the running members with files of this cluster.
+    sources: usize,
     fullest: Option<Source<'a>>,
 }
 
@@ -77,6 +79,7 @@ impl<'a> Census<'a> {
             });
             planted!("damaged_files_count_as_empty" => let source = source.filter(|_| is_intact));
             census.fullest = census.fullest.max(source);
+            census.sources += usize::from(source.is_some());
             if !member.voter {
                 continue;
             }
@@ -109,6 +112,25 @@ impl<'a> Census<'a> {
         !(self.lost.is_empty() && self.foreign.is_empty() && self.suspended.is_empty())
     }
 
+    fn recovery(&self) -> String {
+        match self.fullest {
+            Some(Source { last: (_, index), is_intact, name, .. }) => format!(
+                "run `server recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
+                 (entry {index}), and keep the other directories{}",
+                if is_intact { "" } else { " --salvage" },
+                if is_intact { "" } else { "; `--with DIR` takes what is damaged from a copy of another one" }
+            ),
+            None => "run `server recover --new-cluster` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
+        }
+    }
+
+    /// The addition to a plain lack of voters, unless this node is a voter and the only choice.
+    pub(crate) fn recovery_by_a_survivor(&self, is_voter: bool) -> Option<String> {
+        let has_choice = !is_voter || self.sources > 1;
+        (has_choice && !self.has_majority())
+            .then(|| format!("; if they are lost for ever, {}", self.recovery()))
+    }
+
     /// The condition for a majority, and the way to it.
     pub(crate) fn advice(&self) -> String {
         let mut steps = Vec::new();
@@ -132,15 +154,7 @@ impl<'a> Census<'a> {
                 ", which may have the newest data"
             },
         );
-        let recovery = match self.fullest {
-            Some(Source { last: (_, index), is_intact, name, .. }) => format!(
-                "run `server recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
-                 (entry {index}), and keep the other directories{}",
-                if is_intact { "" } else { " --salvage" },
-                if is_intact { "" } else { "; `--with DIR` takes what is damaged from a copy of another one" }
-            ),
-            None => "run `server recover --new-cluster` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
-        };
+        let recovery = self.recovery();
         steps.push(match (can_return, self.has_lost_itself) {
             (true, _) => format!("if the majority is lost for ever, {recovery}"),
             (false, true) => format!("put the data of this node back, or {recovery}"),

@@ -25,7 +25,9 @@ impl Cluster {
             return;
         }
         let delivery = Delivery::Input(message.into());
-        self.deliver_after(self.distance, to, delivery);
+        let (far, further) = &self.far;
+        let further = *further * u32::from(far.contains(&from) != far.contains(&to));
+        self.deliver_after(self.distance + further, to, delivery);
     }
 
     fn involves_old_build(&self, from: usize, to: &Address) -> bool {

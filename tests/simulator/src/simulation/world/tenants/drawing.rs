@@ -29,7 +29,8 @@ impl World {
         let may_import = plan.upgrade_pause_us == 0 && plan.seed % 4 == 3;
         // Users need it as well. Writes under changing rights often fail, so most runs have none.
         let has_users = plan.upgrade_pause_us == 0 && plan.seed % 4 == 1;
-        let has_fixed_members = plan.operators.changes_per_minute == 0 && plan.operators.spares == 0;
+        let has_fixed_members = plan.operators.changes_per_minute + plan.operators.placements_per_minute == 0
+            && plan.operators.spares == 0;
         // A hold needs version 2 too. The leader releases it at once, unless a learner is missing.
         let has_holds = plan.upgrade_pause_us == 0 && plan.seed % 4 == 2 && has_fixed_members;
         let command = match call {

@@ -151,7 +151,7 @@ fn is_permanent(error: &Error) -> bool {
     }
 }
 
-fn parse_name(text: &str) -> Result<NodeName, &'static str> {
+pub(super) fn parse_name(text: &str) -> Result<NodeName, &'static str> {
     match text.is_empty() || text.contains([',', ' ']) {
         true => Err("give each name as an argument of its own"),
         false => Ok(NodeName::from(text)),

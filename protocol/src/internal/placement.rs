@@ -1,0 +1,26 @@
+//! The places of the leader and of the voters, for clusters with several sites.
+
+use serde::{Deserialize, Serialize};
+
+use crate::NodeName;
+
+/// A request about the roles of members. It needs cluster version 5, and the feature [`STATEMENTS`](super::STATEMENTS).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Placement {
+    /// One of these members should lead; without names, any.
+    Prefer(Vec<NodeName>),
+    /// Exactly these members vote, and the others are learners.
+    Voters(Vec<NodeName>),
+}
+
+/// What a node knows about the sites.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sites {
+    /// The members that should lead.
+    pub preferred: Vec<NodeName>,
+    /// Time for which that is still suspended after a transfer by hand, in milliseconds.
+    pub suspended_ms: u64,
+    /// Learners, each with the age in milliseconds beyond which it has every write. A leader reports all, and a learner
+    /// itself. `None`: this node knows no such age.
+    pub lags_ms: Vec<(NodeName, Option<u64>)>,
+}

@@ -1,0 +1,74 @@
+//! The lag of learners: the age beyond which one has every acknowledged write (R150).
+//!
+//! The leader compares the progress of each learner with its own commit index of a moment ago. A learner has a bound of its
+//! own, from the read index for which it asks each second. So each site has a figure while it cannot hear the other, and
+//! neither needs the other's clock.
+
+use std::collections::BTreeMap;
+
+use raftkv_protocol::internal::Sites;
+use raftkv_raft::simulation::mutant;
+use raftkv_raft::{self as raft, Index, Time};
+
+use super::Peers;
+use crate::replica::shared::core::Core;
+
+/// What a leader knows about a learner.
+#[derive(Debug)]
+pub(super) struct Lag {
+    /// The latest time as of which it has all committed entries.
+    whole_at: Option<Time>,
+    /// A commit index that it has not reached, and its time.
+    goal: (Index, Time),
+}
+
+pub(super) type Lags = BTreeMap<raft::NodeId, Lag>;
+
+impl Peers {
+    /// Follows the learners, if this node leads. The bounds hold for ever, so they outlast its term.
+    pub(super) fn follow_lags(&mut self, core: &Core, now: Time) {
+        let (learners, commit) = (&core.raft.configuration().learners, core.raft.commit());
+        self.lags.retain(|node, _| learners.contains(node));
+        if !core.raft.has_committed_in_term() {
+            return;
+        }
+        for progress in learners.iter().filter_map(|learner| core.raft.progress(*learner)) {
+            let goal = (commit, now);
+            let lag = self
+                .lags
+                .entry(progress.peer)
+                .or_insert(Lag { whole_at: None, goal });
+            if progress.matched >= Some(commit) || mutant("silent_learner_has_no_lag") {
+                (lag.whole_at, lag.goal) = (Some(now), goal);
+            } else if progress.matched >= Some(lag.goal.0) {
+                (lag.whole_at, lag.goal) = (Some(lag.goal.1), goal);
+            }
+        }
+    }
+
+    pub(in crate::replica) fn sites(&self, core: &Core, now: Time) -> Sites {
+        let learners = core
+            .members
+            .current()
+            .members
+            .iter()
+            .filter(|member| !member.voter);
+        let lags = learners.filter_map(|member| {
+            let node = raft::NodeId(member.identity.0);
+            let whole_at = match node == core.raft.id() && core.raft.leader() != Some(node) {
+                true => core.fresh_as_of,
+                false => core.raft.progress(node).map(|_| self.lags.get(&node)?.whole_at)?,
+            };
+            Some((
+                member.name.clone(),
+                whole_at.map(|at| now.since(at).as_micros().div_ceil(1000) as u64),
+            ))
+        });
+        let preference = &core.members.roster().preference;
+        Sites {
+            preferred: preference.names.clone(),
+            suspended_ms: preference.from_us.saturating_sub(core.log_time_now_us(now)) / 1000,
+            lags_ms: lags.collect(),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Requests that name the preferred leaders or the voters.
+//!
+//! A switch of the voters is one joint change with the usual checks (R58, R60, R64). A leader that it demotes hands over
+//! while the configuration is joint, so that its successor has the whole log, and no write is lost on the way.
+
+use raftkv_protocol::NodeName;
+use raftkv_protocol::internal::Placement;
+use raftkv_raft::simulation::mark;
+use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
+
+use super::Peers;
+use super::change_steps::named;
+use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or_later};
+use super::roster_changes::majority_wait;
+use crate::membership::Preference;
+use crate::replica::shared::core::Core;
+
+/// Returns whether the committed configuration shows the result.
+fn is_committed(core: &Core, placement: &Placement) -> bool {
+    let commit = core.raft.commit();
+    let members = core.members.as_of(commit);
+    match placement {
+        Placement::Prefer(names) => core.members.roster_as_of(commit).preference.names == sorted(names),
+        Placement::Voters(names) => {
+            members.outgoing.is_none()
+                && members
+                    .members
+                    .iter()
+                    .all(|member| member.voter == names.contains(&member.name))
+        }
+    }
+}
+
+fn sorted(names: &[NodeName]) -> Vec<NodeName> {
+    Vec::from_iter(std::collections::BTreeSet::from_iter(names.iter().cloned()))
+}
+
+impl Peers {
+    /// Tries to advance a request.
+    pub(super) fn look_at_placement(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        pending: &mut PendingChange,
+        placement: &Placement,
+    ) -> Look {
+        if let Stage::Placed(index) = pending.stage {
+            return match core.raft.commit() >= index && is_committed(core, placement) {
+                true => Look::Done,
+                false => Look::Waits,
+            };
+        }
+        if core.raft.role() != RoleName::Leader || !self.may_change(core) {
+            return Look::Waits;
+        }
+        if let Some(refusal) = core.refusal_of_placements() {
+            return Look::Refused(refusal);
+        }
+        let (mut members, mut roster) = (core.members.current().clone(), core.members.roster().clone());
+        let (Placement::Prefer(names) | Placement::Voters(names)) = placement;
+        if let Some(unknown) = names.iter().find_map(|name| named(&members, name).err()) {
+            return Look::Refused(unknown);
+        }
+        match placement {
+            Placement::Prefer(_) => {
+                roster.preference = Preference {
+                    names: sorted(names),
+                    from_us: core.log_time_now_us(now),
+                };
+            }
+            Placement::Voters(_) if !members.replacing.is_empty() => {
+                return Look::Refused(
+                    "a member is being replaced: wait for that, or remove it; nothing was changed".to_owned(),
+                );
+            }
+            Placement::Voters(_) => members = members.with_voters(names),
+        }
+        let checks = match members.outgoing {
+            Some(_) => ChangeChecks::All,
+            None => ChangeChecks::SameMembers,
+        };
+        match propose_with_roster(core, now, (&members, &roster, core.members.version()), checks) {
+            Ok(()) => {
+                mark("preference or switch of voters proposed");
+                pending.stage = Stage::Placed(core.raft.last().index);
+                Look::Waits
+            }
+            Err(ChangeError::NotCaughtUp { .. } | ChangeError::QuorumNotAlive { .. })
+                if now.since(pending.since) < majority_wait(core) =>
+            {
+                Look::Waits
+            }
+            Err(ChangeError::NotCaughtUp { node }) => Look::Refused(format!(
+                "{} lags or does not answer, so it cannot become a voter: wait for it, or leave it out; nothing was changed",
+                members.member(node).map_or("a member", |member| &member.name.0)
+            )),
+            Err(ChangeError::QuorumNotAlive { voters, alive }) => Look::Refused(format!(
+                "only {alive} of these {voters} members answer, which is no majority, so the cluster would stop; nothing was changed"
+            )),
+            Err(error) => refused_or_later(&error),
+        }
+    }
+
+    /// Begins a transfer if a joint configuration demotes this leader, once in each term. Returns whether it has begun.
+    pub(super) fn hand_over_before_demotion(&mut self, core: &mut Core, now: Time) -> bool {
+        let mut members = core.members.current().members.iter();
+        let is_demoted = members.any(|member| member.identity.0 == core.raft.id().0 && !member.voter);
+        let term = Some(core.raft.term());
+        let successor = self
+            .successor(core, now)
+            .filter(|_| is_demoted && self.changes.handed_over_in != term);
+        let has_begun = successor.is_some_and(|successor| core.raft.transfer(now, successor).is_ok());
+        if has_begun {
+            mark("leader hands over before it is demoted");
+            self.changes.handed_over_in = term;
+        }
+        has_begun
+    }
+}
