@@ -58,7 +58,7 @@ struct Arguments {
     /// Aim `--seed` or `--seeds` with a profile of tests/planted/profiles.toml.
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
-    /// Take only the planted bugs, or the lines of their table, that contain this text.
+    /// Take only the sweeps, the planted bugs or the lines of their table that contain this text.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Another table of planted bugs than tests/planted/bugs.txt, to try profiles.

@@ -154,8 +154,14 @@ pub(crate) fn sweep_all(arguments: &Arguments) -> bool {
         stride: arguments.stride.into(),
         seed: arguments.first_seed,
     };
-    let mut is_fine = true;
-    for sweep in sweep::all() {
+    let only = &arguments.only;
+    let mut sweeps = sweep::all();
+    sweeps.retain(|sweep| sweep.name.contains(only));
+    let mut is_fine = !sweeps.is_empty();
+    if !is_fine {
+        println!("no sweep has {only:?} in its name");
+    }
+    for sweep in sweeps {
         match sweep.run(sample, arguments.jobs, arguments.mutant) {
             Ok(0) => {
                 is_fine = false;
