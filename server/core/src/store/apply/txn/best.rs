@@ -112,6 +112,10 @@ impl<'q, S: Source> Best<'q, S> {
             unread: (has_values && !is_read).then(|| S::keep(stored)),
         };
         self.bytes += candidate.size_bytes();
+        if self.kvs.is_empty() {
+            // Most operations name one key, and the first push would allocate room for four records.
+            self.kvs.reserve_exact(1);
+        }
         self.kvs.push(candidate);
         let most = self.limit.min(self.room.records + 1);
         if self.kvs.len() / 2 >= most || self.bytes / 2 > self.room.bytes {
