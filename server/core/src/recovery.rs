@@ -66,7 +66,9 @@ fn leap_at(now_us: u64, state: &FlushMetadata) -> Option<u64> {
     const MOST_AGE_US: u64 = 20 * 365 * 86_400 * 1_000_000;
 
     let leap = (now_us + 2 * SHORTEST_LEAP).checked_sub(state.wall_times.last()?.wall_us)?;
-    (SHORTEST_LEAP..MOST_AGE_US).contains(&leap).then_some(leap)
+    (SHORTEST_LEAP..MOST_AGE_US)
+        .contains(&leap)
+        .then_some(leap - leap % LEAP_STEP)
 }
 
 /// Size of each read from the log, in bytes.

@@ -224,11 +224,15 @@ fn the_second_site_shows_its_lag_and_each_recovery_begins_above_the_one_before()
                 .success()
         );
         let report = ok(recover(&copy, &["--new-cluster"]));
+        let done = Instant::now();
+        wait_for("the next second", deadline(), || {
+            (done.elapsed().as_secs() >= 1).then_some(()).ok_or("too early")
+        });
         let (_, rest) = report.split_once("continues at revision ").expect(&report);
         rest.split(',').next().unwrap().parse::<u64>().unwrap()
     });
     assert!(
-        revisions[0] > 1_000_000_000_000 && revisions.is_sorted_by(|one, next| one + 1000 < *next),
+        revisions[0] > 1_000_000_000_000 && revisions.is_sorted_by(|one, next| one + 1_000_000 <= *next),
         "{revisions:?}"
     );
 }
