@@ -178,18 +178,19 @@ fn a_node_stops_when_its_volume_arrives_late() {
 }
 
 #[test]
-fn a_damaged_identity_is_rebuilt_from_the_log_and_a_missing_one_costs_no_state() {
+fn a_damaged_or_missing_identity_is_rebuilt_from_the_log() {
     let mut cluster = started(3);
     write_round(&cluster, 0);
     let files = [0, 1, 2].map(|node| cluster.data_directory(node).join("identity"));
     cluster.stop(2);
+    let removed = fs::read(&files[2]).expect("it exists");
     fs::remove_file(&files[2]).expect("it exists");
     cluster.start_node(2);
     assert_keys(&cluster, 2, 1);
     cluster.wait_until_ready();
     assert_eq!(cluster.data_files(2).stores, [1], "it has needed no snapshot");
-    let aside = cluster.data_directory(2).join("damaged.1");
-    assert!(aside.join("cause.txt").exists() && !aside.join("base-0001").exists());
+    assert_eq!(fs::read(&files[2]).expect("it exists again"), removed);
+    assert!(!cluster.data_directory(2).join("damaged.1").exists());
 
     // No majority is left that could admit these two under new identities.
     cluster.kill9_all();
