@@ -20,7 +20,7 @@ const MOST_WAITING_TABLES: usize = 16;
 /// one, and a compaction after each would rewrite the tables that a migration is about to empty.
 const TABLES_OF_VALUE_STEPS: usize = 12;
 
-/// Delay before the next compaction of tombstones after one without enough disk space. After one that was
+/// Delay before the next compaction after one without enough disk space, unless a flush comes first. After one that was
 /// stopped early, ten times its duration is added.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
@@ -82,23 +82,21 @@ impl Compactor {
             }
             Err(error) => return Err(error),
         };
-        match self.compact_what_is_due(event_queue) {
-            // No data is lost: the next flush triggers another attempt. Before that, a compaction of
-            // tombstones may free space.
-            Err(StoreError::BaseFull { .. }) => {
-                self.tell_no_room();
-                self.not_before = Some(Instant::now() + RETRY_AFTER);
-            }
-            other => {
-                other?;
-                self.drop_tombstones(event_queue)?;
-            }
+        let is_full = match self.compact_what_is_due(event_queue) {
+            // No data is lost, and a compaction of tombstones can still fit, because it drops more.
+            Err(StoreError::BaseFull { .. }) => true,
+            other => other.map(|()| false)?,
+        };
+        let is_full = self.drop_tombstones(event_queue)? == TombstoneCompaction::NoRoom || is_full;
+        if is_full {
+            self.tell_no_room();
         }
+        let retry_at = is_full.then(|| Instant::now() + RETRY_AFTER);
         // Without this, the space of tables that a listing or a backup still uses would remain occupied until
         // the next flush.
         let release_at = (!self.base.let_go()?).then(|| Instant::now() + RELEASE_INTERVAL);
-        Ok(self
-            .not_before
+        Ok(retry_at
+            .or(self.not_before)
             .into_iter()
             .chain(release_at)
             .chain(values_at)
@@ -171,34 +169,30 @@ impl Compactor {
         Ok(())
     }
 
-    fn drop_tombstones(&mut self, event_queue: &EventQueue) -> Result<(), StoreError> {
+    fn drop_tombstones(&mut self, event_queue: &EventQueue) -> Result<TombstoneCompaction, StoreError> {
         let began = Instant::now();
         if self.not_before.is_some_and(|not_before| began < not_before) {
-            return Ok(());
+            return Ok(TombstoneCompaction::NotDue);
         }
         let bytes_before = self.base.size_bytes();
         let compacted = self.base.compact_tombstones(&self.pace)?;
         let took = began.elapsed();
         self.not_before = match compacted {
             TombstoneCompaction::Done | TombstoneCompaction::NotDue => None,
-            TombstoneCompaction::NoRoom => Some(Instant::now() + RETRY_AFTER),
+            TombstoneCompaction::NoRoom => Some(Instant::now() + took),
             TombstoneCompaction::GaveWay => Some(Instant::now() + RETRY_AFTER + took * 10),
         };
-        match compacted {
-            TombstoneCompaction::NotDue | TombstoneCompaction::GaveWay => {}
-            TombstoneCompaction::NoRoom => self.tell_no_room(),
-            TombstoneCompaction::Done => {
-                self.has_room = true;
-                tracing::info!(
-                    bytes_before,
-                    bytes_after = self.base.size_bytes(),
-                    "compaction removed deleted records from the disk"
-                );
-                event_queue.send(LoopEvent::Took(Work::Compaction, took));
-                tell_tombstones(&self.base, event_queue);
-            }
+        if compacted == TombstoneCompaction::Done {
+            self.has_room = true;
+            tracing::info!(
+                bytes_before,
+                bytes_after = self.base.size_bytes(),
+                "compaction removed deleted records from the disk"
+            );
+            event_queue.send(LoopEvent::Took(Work::Compaction, took));
+            tell_tombstones(&self.base, event_queue);
         }
-        Ok(())
+        Ok(compacted)
     }
 
     fn tell_no_room(&mut self) {

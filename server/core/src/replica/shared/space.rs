@@ -56,6 +56,11 @@ const ANSWERS_OF_POSSIBLE: u64 = 4;
 const LEAST_ANSWERS_OF_RESERVE: u64 = 16;
 const LEAST_ANSWER_BYTES: u64 = 1 << 20;
 
+/// Memtables may take this fraction of the space beyond the reserve, and at least this fraction of the reserve, or these bytes.
+const MEMTABLES_OF_SPARE: u64 = 4;
+const LEAST_MEMTABLES_OF_RESERVE: u64 = 8;
+const LEAST_MEMTABLES_BYTES: u64 = 4 << 20;
+
 /// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
 const RECOVERED_RESERVES: u64 = 4;
 
@@ -246,6 +251,12 @@ impl Space {
             true => least,
             false => least.max(self.possible_bytes(bytes) / ANSWERS_OF_POSSIBLE),
         }
+    }
+
+    /// Maximum size of the memtables. No measurement shows the space that their rows and the merges of those will need.
+    pub(crate) fn most_memtables_bytes(&self) -> u64 {
+        let least = (self.reserve_bytes / LEAST_MEMTABLES_OF_RESERVE).max(LEAST_MEMTABLES_BYTES);
+        least.max(self.spare_bytes().saturating_sub(self.reserve_bytes) / MEMTABLES_OF_SPARE)
     }
 
     pub(crate) fn statistics(&self) -> DiskStatistics {

@@ -417,6 +417,7 @@ impl FlushCycle {
     pub(crate) fn space_measured(&mut self, core: &mut Core, now: Time, free_bytes: u64, out: &mut Outbox) {
         let was_low = core.space.is_low();
         core.space.measured(free_bytes);
+        core.store.set_disk_budget(core.space.most_memtables_bytes());
         let reserve_bytes = core.space.statistics().reserve_bytes;
         match (was_low, core.space.is_low()) {
             (false, true) => {
@@ -491,6 +492,9 @@ impl FlushCycle {
         if self.trim_proposed >= Some(asked) {
             return;
         }
+        // On a full disk the entry also gives up the changes of the entries that wait before it, such as many expiries.
+        let is_all = oldest == core.store.revision() && core.space.gives_up_history();
+        let oldest = Revision(oldest.0 + u64::from(is_all) * u64::from(u32::MAX));
         // If the proposal is refused, the next flush repeats it.
         if core
             .propose_own(now, &CheckedCommand::keep_history_from(oldest))

@@ -21,11 +21,16 @@ impl Store {
         self.has_flexible_budget = is_flexible;
     }
 
+    /// Limits the memtables that are not flushed yet, because their rows will need disk space.
+    pub(crate) fn set_disk_budget(&mut self, bytes: u64) {
+        self.disk_budget_bytes = bytes;
+    }
+
     /// The settings, with the budget that the memtables have at present.
     #[must_use]
     pub fn budget(&self) -> StoreConfig {
         StoreConfig {
-            memtables_bytes: self.memtables_budget(1),
+            memtables_bytes: self.memtables_budget(1).min(self.disk_budget_bytes),
             ..self.config
         }
     }

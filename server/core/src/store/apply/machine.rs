@@ -85,6 +85,8 @@ pub struct Store {
     pub(super) config: StoreConfig,
     /// Whether large values lower the budget of the memtables (`budget.rs`).
     pub(super) has_flexible_budget: bool,
+    /// The budget of the memtables that the disk allows.
+    pub(super) disk_budget_bytes: u64,
     pub(in crate::store) rules: &'static Rules,
     pub(in crate::store) memtables: Memtables,
     pub(super) cache: Cache,
@@ -136,6 +138,7 @@ impl Store {
             cache: Cache::with_capacity(config.cache_bytes),
             config,
             has_flexible_budget: false,
+            disk_budget_bytes: u64::MAX,
             gathered: Gathered::default(),
             tables: Tables::default(),
             next: first,

@@ -1,5 +1,7 @@
 //! Large deletes: they can be undone while history has them, and their space returns afterwards.
 
+use std::time::{Duration, Instant};
+
 use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
 use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, incompressible, ok, wait_for};
 
@@ -134,7 +136,7 @@ fn the_space_of_the_last_delete_returns_when_it_is_too_old() {
 }
 
 /// Sends one operation for each key, until the node takes it. Returns whether the disk had room.
-fn for_each(cluster: &Cluster, keys: &[String], operation: fn(&String) -> serde_json::Value) -> bool {
+fn for_each(cluster: &Cluster, keys: &[String], operation: impl Fn(&String) -> serde_json::Value) -> bool {
     let body = json!({"then": Vec::from_iter(keys.iter().map(operation))}).to_string();
     wait_for("an outcome", Deadline::seconds(PATIENCE_SECONDS), || {
         assert!(cluster.node(0).is_running(), "{}", cluster.node(0).output_tail());
@@ -169,10 +171,15 @@ fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
     cluster.wait_until_ready();
     let mut batches = Vec::new();
     // History gives way, so only a lasting refusal shows a full disk.
-    while cluster.node(0).metric("raftkv_disk_is_low") != Some(1.0) || batches.len() < 500 {
+    let mut accepted_at = Instant::now();
+    while accepted_at.elapsed() < Duration::from_secs(3) {
         let keys = random_keys(100, 900);
-        batches.extend(for_each(&cluster, &keys, put_empty).then_some(keys));
+        if for_each(&cluster, &keys, put_empty) {
+            batches.push(keys);
+            accepted_at = Instant::now();
+        }
     }
+    assert!(batches.len() > 200, "only {} batches fit", batches.len());
     for keys in batches.iter().flat_map(|keys| keys.chunks(50)) {
         assert!(for_each(&cluster, keys, |key| json!({"delete": {"key": key}})));
     }
@@ -183,6 +190,33 @@ fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
             .ok_or(format!("{bytes:?}"))
     });
     assert_never_stopped(cluster.node(0));
+}
+
+#[test]
+fn a_volume_that_is_full_of_long_keys_outlasts_their_expiry_and_a_crash() {
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
+    let Some(_disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+        return;
+    };
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let end = Instant::now() + Duration::from_secs(20);
+    let put = |key: &String| {
+        let left = end.saturating_duration_since(Instant::now());
+        json!({"put": {"key": key, "value": "", "ttl_seconds": left.as_secs().max(1)}})
+    };
+    // Refused puts are repeated, because history gives way.
+    while Instant::now() < end {
+        for_each(&cluster, &random_keys(300, 3000), put);
+    }
+    cluster.kill9_all();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    wait_for("the space", Deadline::seconds(2 * PATIENCE_SECONDS), || {
+        assert_never_stopped(cluster.node(0));
+        let bytes = cluster.node(0).metric("raftkv_base_bytes").ok_or(0.0)?;
+        (bytes < 2e7).then_some(()).ok_or(bytes)
+    });
 }
 
 #[test]

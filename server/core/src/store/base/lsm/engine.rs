@@ -445,8 +445,8 @@ impl Base for LsmBase {
         let shared = &*self.shared;
         shared.commits.check_open()?;
         self.merge_what_waits()?;
-        shared.await_tight_compaction()?;
         let ingested = {
+            let _alone = shared.exclude_tight_compactions()?;
             let _one = lock(&shared.ingesting);
             let held = shared.current();
             held.and_then(|held| shared.ingest(&mut Separated::new(rows, compressed, &shared.values, held)))
@@ -686,21 +686,22 @@ impl Shared {
             .map_err(engine_error("removing old lists of tables"))
     }
 
-    /// Waits for a compaction that may need the space of an ingestion. It has little left to write, and then frees its inputs or
-    /// its output.
-    fn await_tight_compaction(&self) -> Result<(), StoreError> {
+    /// Makes an ingestion and compactions take turns, if the disk may have no space for both. A compaction that runs then frees
+    /// its inputs or its output soon.
+    fn exclude_tight_compactions(&self) -> Result<Option<MutexGuard<'_, ()>>, StoreError> {
         let least = self
             .compaction_reserve_bytes
             .saturating_mul(RESERVES_BESIDE_A_FLUSH)
-            .saturating_add(self.newest().statistics().bytes.min(MOST_COPIED_BYTES));
+            .saturating_add(2 * self.newest().statistics().bytes.min(MOST_COPIED_BYTES));
         if !free_bytes(&self.directory).is_ok_and(|free| free < least) {
-            return Ok(());
+            return Ok(None);
         }
         if try_lock(&self.compacting).is_none() {
             drop(lock(&self.compacting));
             self.leftovers.store(true, Ordering::Release);
         }
-        self.remove_leftovers()
+        self.remove_leftovers()?;
+        Ok(Some(lock(&self.compacting)))
     }
 
     /// Deletes files that no version names, left by failed ingestions and compactions. Their space is needed

@@ -24,6 +24,9 @@ const ROWS_PER_TOMBSTONE: u64 = 4;
 pub(super) const MOST_COPIED_BYTES: u64 = 1 << 30;
 const WAITING_OF_TABLES: u64 = 8;
 
+/// Room for puts that are accepted, and not yet measured as tables; small tables get half of their size.
+const ACCEPTED_BYTES: u64 = 64 << 20;
+
 /// Called with the size of the live rows merged since the last call. It can sleep to slow down the
 /// compaction, or end it.
 pub type Pace = dyn Fn(u64) -> ControlFlow<()> + Send + Sync;
@@ -107,7 +110,7 @@ impl LsmBase {
             .flat_map(|file| file.metadata())
             .map(|file| file.len())
             .sum();
-        (listed.min(MOST_COPIED_BYTES) + listed / WAITING_OF_TABLES)
+        (listed.min(MOST_COPIED_BYTES) + listed / WAITING_OF_TABLES + ACCEPTED_BYTES.min(listed / 2))
             .saturating_sub(on_disk.saturating_sub(listed))
     }
 
