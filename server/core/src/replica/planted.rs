@@ -466,6 +466,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the preference takes back a transfer by hand at once (R149)",
     ),
     (
+        "deposed_leader_reports_no_lag",
+        "a leader measures the lag of learners by its own commit index, although another one may lead (R150)",
+    ),
+    (
         "silent_learner_has_no_lag",
         "a leader reports no lag for a learner that lacks writes (R150)",
     ),

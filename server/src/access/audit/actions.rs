@@ -219,6 +219,7 @@ pub(super) fn between<'a>(before: &'a Membership, after: &'a Membership) -> Vec<
         let action = match before.members.iter().find(|old| old.identity == new.identity) {
             None => "add member",
             Some(old) if new.voter && !old.voter => "promote member",
+            Some(old) if old.voter && !new.voter => "demote member",
             Some(old) if old != new => "move member",
             Some(_) => continue,
         };

@@ -76,8 +76,12 @@ impl Formed {
                 return Some(format!("no leader is known, because {}", census.advice()));
             }
             let recovery = census.recovery_by_a_survivor(core.is_voter()).unwrap_or_default();
+            let former = match membership.outgoing {
+                Some(_) => ", and a majority of the former voters too, because their change is not complete",
+                None => "",
+            };
             return Some(format!(
-                "no leader is known; {} of {voters} voters must be up and reach each other{recovery}",
+                "no leader is known; {} of {voters} voters must be up and reach each other{former}{recovery}",
                 voters / 2 + 1
             ));
         };

@@ -441,6 +441,7 @@ impl Bootstrapping {
                 has_written: false,
                 first_revision: None,
                 rival: None,
+                misses: Vec::new(),
             };
             let occasion = Occasion::AsksToJoin(self.ours.clone());
             return out.send(

@@ -1,7 +1,7 @@
 //! The lag of learners: the age beyond which one has every acknowledged write (R150).
 //!
-//! The leader compares the progress of each learner with its own commit index of a moment ago. A learner has a bound of its
-//! own, from the read index for which it asks each second. So each site has a figure while it cannot hear the other, and
+//! The leader compares the progress of each learner with its own commit index as of its last read index; without one, it
+//! may be deposed. A learner has a bound of its own, from the read index for which it asks each second. So each site has a figure while it cannot hear the other, and
 //! neither needs the other's clock.
 
 use std::collections::BTreeMap;
@@ -29,17 +29,22 @@ impl Peers {
     pub(super) fn follow_lags(&mut self, core: &Core, now: Time) {
         let (learners, commit) = (&core.raft.configuration().learners, core.raft.commit());
         self.lags.retain(|node, _| learners.contains(node));
-        if !core.raft.has_committed_in_term() {
+        let now = if mutant("deposed_leader_reports_no_lag") {
+            Some(now)
+        } else {
+            core.fresh_as_of
+        };
+        let Some(as_of) = now.filter(|_| core.raft.has_committed_in_term()) else {
             return;
-        }
+        };
         for progress in learners.iter().filter_map(|learner| core.raft.progress(*learner)) {
-            let goal = (commit, now);
+            let goal = (commit, as_of);
             let lag = self
                 .lags
                 .entry(progress.peer)
                 .or_insert(Lag { whole_at: None, goal });
             if progress.matched >= Some(commit) || mutant("silent_learner_has_no_lag") {
-                (lag.whole_at, lag.goal) = (Some(now), goal);
+                (lag.whole_at, lag.goal) = (Some(as_of), goal);
             } else if progress.matched >= Some(lag.goal.0) {
                 (lag.whole_at, lag.goal) = (Some(lag.goal.1), goal);
             }
@@ -47,12 +52,18 @@ impl Peers {
     }
 
     pub(in crate::replica) fn sites(&self, core: &Core, now: Time) -> Sites {
-        let learners = core
-            .members
-            .current()
+        let members = core.members.current();
+        // The new voters of a switch are a standby until it is complete.
+        let is_new = |identity| {
+            members
+                .outgoing
+                .as_ref()
+                .is_some_and(|voters| !voters.contains(identity))
+        };
+        let learners = members
             .members
             .iter()
-            .filter(|member| !member.voter);
+            .filter(|member| !member.voter || is_new(&member.identity));
         let lags = learners.filter_map(|member| {
             let node = raft::NodeId(member.identity.0);
             let whole_at = match node == core.raft.id() && core.raft.leader() != Some(node) {

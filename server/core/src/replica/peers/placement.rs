@@ -12,8 +12,9 @@ use super::Peers;
 use super::change_steps::named;
 use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or_later};
 use super::roster_changes::majority_wait;
-use crate::membership::Preference;
+use crate::membership::{Membership, Preference};
 use crate::replica::shared::core::Core;
+use crate::replica::shared::standing::TELL_INTERVAL;
 
 /// Returns whether the committed configuration shows the result.
 fn is_committed(core: &Core, placement: &Placement) -> bool {
@@ -29,6 +30,13 @@ fn is_committed(core: &Core, placement: &Placement) -> bool {
                     .all(|member| member.voter == names.contains(&member.name))
         }
     }
+}
+
+/// Returns whether this leader hears a majority of the new voters, but none of them does.
+fn are_split(core: &Core, now: Time, members: &Membership) -> bool {
+    let voters = members.configuration().voters;
+    let reaches = |node| core.reaches_a_majority(now, node, &voters);
+    reaches(core.raft.id()) && !voters.iter().copied().any(reaches)
 }
 
 fn sorted(names: &[NodeName]) -> Vec<NodeName> {
@@ -74,6 +82,17 @@ impl Peers {
                 );
             }
             Placement::Voters(_) => members = members.with_voters(names),
+        }
+        if members.outgoing.is_some() && are_split(core, now, &members) {
+            // The accounts can be one announcement old.
+            return match now.since(pending.since) < TELL_INTERVAL + majority_wait(core) {
+                true => Look::Waits,
+                false => Look::Refused(
+                    "these members do not hear each other, so they could elect no leader: check the network between them; \
+                     nothing was changed"
+                        .to_owned(),
+                ),
+            };
         }
         let checks = match members.outgoing {
             Some(_) => ChangeChecks::All,

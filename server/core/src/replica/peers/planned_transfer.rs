@@ -114,11 +114,13 @@ impl Peers {
         }
     }
 
-    /// The best next leader, preferably one with enough disk space and no stuck work, and of those a preferred one.
+    /// The best next leader, preferably one with disk space, no stuck work and a majority in reach, and of those a preferred one.
     pub(super) fn successor(&self, core: &Core, now: Time) -> Option<raft::NodeId> {
         let fit = |is_wanted: &dyn Fn(raft::NodeId) -> bool| {
             core.raft.best_successor_of(now, |peer| {
-                self.relief.is_fit(now, peer.peer) && is_wanted(peer.peer)
+                self.relief.is_fit(now, peer.peer)
+                    && core.reaches_a_majority(now, peer.peer, &core.raft.configuration().voters)
+                    && is_wanted(peer.peer)
             })
         };
         let preferred = fit(&|node| is_preferred(core, now, node));

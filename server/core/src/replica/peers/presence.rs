@@ -32,6 +32,9 @@ impl Peers {
         };
         core.presences.next_telling = now.after(interval);
         let ours = &core.config.introduction;
+        let members = core.members.current().everyone().map(|member| member.identity);
+        let others = Vec::from_iter(members.filter(|member| *member != ours.identity));
+        core.presences.count_misses(now, &others);
         let other_process = match &core.presences.part {
             Part::Asks => core.members.address(core.raft.id()),
             Part::Duplicate { address, .. } => Some(address),
@@ -48,8 +51,8 @@ impl Peers {
             core.announce(to, out);
         }
         let room = self.room_report(core);
-        let members = core.members.current().everyone().map(|member| member.identity);
-        let mut others: Vec<NodeId> = members
+        let mut others: Vec<NodeId> = others
+            .into_iter()
             .chain(core.presences.learned_addresses.keys().copied())
             .collect();
         others.sort_unstable();

@@ -25,8 +25,9 @@ use crate::replica::shared::outbox::{Outbox, Ticket};
 /// Time after which an unconfirmed batch is tried again, unless a leader becomes known before that.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Interval at which a learner asks for a read index without a read, so that it knows its lag.
+/// Intervals at which a learner and its leader ask for a read index without a read, so that they know its lag.
 const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
+const LEADER_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Maximum number of batches in flight: twice as many as leave in one round trip.
 const MAX_ASKED_BATCHES: usize = 16;
@@ -175,8 +176,16 @@ impl Reads {
     /// Time at which the next batch can be requested, if a leader is known.
     fn next_question(&self, core: &Core) -> Time {
         let is_wanted = !self.gathering.is_empty() || self.readiness == Readiness::Wanted;
-        if !is_wanted && self.asked.is_empty() && !core.is_voter() && core.mode().outage.is_none() {
-            return self.asked_at.after(LEARNER_INTERVAL).max(self.retry_at);
+        let interval = match core.raft.leader() == Some(core.raft.id()) {
+            true => (!core.raft.configuration().learners.is_empty()).then_some(LEADER_INTERVAL),
+            false => (!core.is_voter()).then_some(LEARNER_INTERVAL),
+        };
+        if let Some(interval) = interval
+            && !is_wanted
+            && self.asked.is_empty()
+            && core.mode().outage.is_none()
+        {
+            return self.asked_at.after(interval).max(self.retry_at);
         }
         if !is_wanted || self.asked.len() >= MAX_ASKED_BATCHES {
             return Time::NEVER;

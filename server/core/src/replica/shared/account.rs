@@ -1,5 +1,6 @@
 //! What a member says about itself (`standing/`), and the verdict that stops it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Residence, Statement, StopCause};
@@ -81,6 +82,7 @@ impl Core {
             has_written: self.has_written() == Some(true),
             first_revision: self.restoring.first_revision(),
             rival: self.presences.rival.clone(),
+            misses: self.presences.misses.clone(),
         };
         out.send(
             to,
@@ -149,6 +151,30 @@ impl Core {
         }
     }
 
+    /// Returns whether a member and a majority of these voters hear each other, as far as their accounts say.
+    pub(crate) fn reaches_a_majority(
+        &self,
+        now: Time,
+        node: raft::NodeId,
+        voters: &BTreeSet<raft::NodeId>,
+    ) -> bool {
+        let misses = |one: raft::NodeId, other: raft::NodeId| {
+            let said = self
+                .address_of(one)
+                .and_then(|address| self.statements.at(now, address));
+            let misses = match one == self.raft.id() {
+                true => Some(&self.presences.misses),
+                false => said.and_then(|said| Some(&said.account.as_ref()?.misses)),
+            };
+            misses.is_some_and(|misses| misses.contains(&NodeId(other.0)))
+        };
+        let reached = voters
+            .iter()
+            .filter(|voter| !misses(node, **voter) && !misses(**voter, node));
+        reached.count() > voters.len() / 2
+    }
+
+    /// Counts the voters. A joint configuration needs two majorities, so it counts those for which one is missing.
     pub(crate) fn census(&self, now: Time) -> Census<'_> {
         let (members, last) = (self.members.current(), self.raft.last());
         let own = Adviser {
@@ -156,7 +182,18 @@ impl Core {
             last: Some((last.term.0, last.index.get())),
             has_log: true,
         };
-        Census::of(members.cluster, &members.members, own, &self.statements, now)
+        let of = |voters| {
+            Census::of(
+                members.cluster,
+                (&members.members, voters),
+                own,
+                &self.statements,
+                now,
+            )
+        };
+        Some(of(None))
+            .filter(|incoming| !incoming.has_majority())
+            .unwrap_or_else(|| of(members.outgoing.as_ref()))
     }
 
     /// Leaves consensus until an operator decides. The first verdict stays.

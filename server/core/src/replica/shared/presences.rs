@@ -97,6 +97,9 @@ pub(crate) struct Presences {
     /// The cluster to which this node gives way, while it hears that itself.
     pub(crate) rival: Option<(ClusterId, Address)>,
     pub(crate) next_telling: Time,
+    started: Time,
+    /// The members that were silent for [`ALIVE`] at the last announcement of this node, or have ended.
+    pub(crate) misses: Vec<NodeId>,
     pub(crate) seen: BTreeMap<NodeId, Seen>,
     /// Indirectly learned addresses of identities that no local configuration lists yet.
     pub(crate) learned_addresses: BTreeMap<NodeId, Address>,
@@ -127,6 +130,8 @@ impl Presences {
             },
             rival: None,
             next_telling: now,
+            started: now,
+            misses: Vec::new(),
             seen: BTreeMap::new(),
             learned_addresses: BTreeMap::new(),
             leases_said: Repeated::default(),
@@ -161,6 +166,12 @@ impl Presences {
     /// Time of a member's last message, unless its process has ended since.
     pub(crate) fn last_heard(&self, identity: NodeId) -> Option<Time> {
         self.seen.get(&identity)?.heard
+    }
+
+    /// Notes which of the other members this node does not hear.
+    pub(crate) fn count_misses(&mut self, now: Time, others: &[NodeId]) {
+        let is_missed = |other: &NodeId| now.since(self.last_heard(*other).unwrap_or(self.started)) >= ALIVE;
+        self.misses = others.iter().copied().filter(is_missed).collect();
     }
 
     pub(crate) fn next_telling(&self) -> Time {

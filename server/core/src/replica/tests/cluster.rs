@@ -73,6 +73,8 @@ pub(super) struct Cluster {
     pub(super) senders: Vec<usize>,
     /// The machines of a second site, and the further time that a message between the sites takes.
     pub(super) far: (Vec<usize>, Duration),
+    /// Pairs of machines that do not hear each other.
+    pub(super) apart: Vec<[usize; 2]>,
     /// Machines with a released build, which exchanges no messages about versions.
     pub(super) old_builds: Vec<usize>,
     pub(super) history_defaults: crate::replica::HistoryDefaults,
@@ -135,6 +137,7 @@ impl Cluster {
             loss: 0.0,
             distance: DELAY,
             far: Default::default(),
+            apart: Vec::new(),
             senders: Vec::new(),
             deaf: None,
             isolated: BTreeSet::new(),

@@ -224,3 +224,57 @@ fn r150_both_sites_bound_the_lag_and_name_the_survivor() {
     cluster.start(3);
     assert_eq!(lag(&cluster, 3, 3), None);
 }
+
+#[test]
+fn r150_a_leader_without_a_majority_vouches_for_no_learner() {
+    let mut cluster = two_sites(9);
+    let leader = cluster.leader().unwrap();
+    cluster.run_for(seconds(1));
+    let others = (0..3).filter(|voter| *voter != leader);
+    cluster.apart = others.map(|other| [leader, other]).collect();
+    cluster.run_for(Duration::from_millis(250));
+    let lags = cluster.node(leader).sites(cluster.now).lags_ms;
+    assert!(
+        lags.len() == 3 && lags.iter().all(|(_, lag_ms)| *lag_ms >= Some(250)),
+        "{lags:?}"
+    );
+}
+
+#[test]
+fn a_switch_needs_voters_that_hear_each_other_and_passes_over_one_that_does_not() {
+    let mut cluster = two_sites(10);
+    prefer(&mut cluster, &[4]);
+    cluster.apart = vec![[3, 4], [4, 5], [3, 5]];
+    cluster.run_for(seconds(8));
+    let response = switch(&mut cluster, 0, &[3, 4, 5]);
+    assert!(
+        refusal(&response).contains("do not hear each other"),
+        "{response:?}"
+    );
+
+    cluster.apart.pop();
+    cluster.run_for(seconds(5));
+    let start = cluster.now;
+    assert_eq!(code(&switch(&mut cluster, 0, &[3, 4, 5])), None);
+    write(&mut cluster, 0, "k");
+    assert!(cluster.now.since(start) < seconds(1));
+    assert!(matches!(cluster.leader(), Some(3 | 5)));
+}
+
+#[test]
+fn the_survivor_is_named_when_the_first_site_is_lost_during_a_switch() {
+    let mut cluster = two_sites(11);
+    cluster.run_for(seconds(2));
+    cluster.ask(cluster.leader().unwrap(), place(Placement::Voters, &[3, 4, 5]));
+    cluster.run_for(ONE_WAY + ONE_WAY / 2);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.run_for(seconds(10));
+    for machine in 3..6 {
+        let why = why_not_ready(&cluster, machine);
+        assert!(
+            why.contains("former voters") && why.contains("which has the most"),
+            "{why}"
+        );
+        assert!(matches!(lag(&cluster, machine, machine), Some(10 | 11)));
+    }
+}

@@ -96,7 +96,7 @@ impl Rejoining {
                 last,
                 has_log: false,
             };
-            Census::of(cluster, members, own, statements, now)
+            Census::of(cluster, (members, None), own, statements, now)
         };
         let lack =
             |census: Census<'_>| format!("no majority can admit this node, because {}", census.advice());

@@ -1,8 +1,10 @@
 //! What can an operator do if no majority votes? The advice tells silent members from those that run without their data,
 //! and names the node with the most for a recovery (R112).
 
+use std::collections::BTreeSet;
+
 use raftkv_protocol::internal::{Condition, StopCause};
-use raftkv_protocol::{Address, ClusterId, Member};
+use raftkv_protocol::{Address, ClusterId, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;
 
@@ -47,9 +49,10 @@ pub(crate) struct Adviser<'a> {
 }
 
 impl<'a> Census<'a> {
+    /// Counts the `outgoing` voters of a joint configuration if they are given, and otherwise those that the members name.
     pub(crate) fn of(
         cluster: ClusterId,
-        members: &'a [Member],
+        (members, outgoing): (&'a [Member], Option<&BTreeSet<NodeId>>),
         own: Adviser<'_>,
         statements: &Statements,
         now: Time,
@@ -80,7 +83,7 @@ impl<'a> Census<'a> {
             planted!("damaged_files_count_as_empty" => let source = source.filter(|_| is_intact));
             census.fullest = census.fullest.max(source);
             census.sources += usize::from(source.is_some());
-            if !member.voter {
+            if !outgoing.map_or(member.voter, |voters| voters.contains(&member.identity)) {
                 continue;
             }
             census.count += 1;

@@ -21,7 +21,8 @@ impl Cluster {
         let Some(to) = self.machine_at(to) else { return };
         self.senders.push(from);
         let is_cut = self.isolated.contains(&from) || self.isolated.contains(&to);
-        if is_cut || self.deaf == Some(to) || self.rng.f64() < self.loss {
+        let is_apart = self.apart.contains(&[from, to]) || self.apart.contains(&[to, from]);
+        if is_cut || is_apart || self.deaf == Some(to) || self.rng.f64() < self.loss {
             return;
         }
         let delivery = Delivery::Input(message.into());
