@@ -281,9 +281,11 @@ impl Core {
 
     /// Finds out when the store has all that an earlier process has noted.
     fn outlive_forgotten(&mut self, now: Time, out: &mut Outbox) {
+        if matches!(self.promises.forgotten, Forgotten::Until { term, .. } if term != self.raft.term()) {
+            self.promises.restart();
+        }
         match self.promises.forgotten {
             Forgotten::None => {}
-            Forgotten::Until { term, .. } if term != self.raft.term() => self.promises.restart(),
             Forgotten::Until { log_time_us, .. } => {
                 if log_time_us < self.store.log_time_us() || mutant("forgotten_promises_taken_for_kept") {
                     mark("a restarted node has all that it had noted");
