@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::NodeId;
@@ -35,12 +36,12 @@ pub(super) async fn carry(mut inbound: TcpStream, destination: Destination, rule
     let Ok((speaker, first)) = first_frame(&mut inbound).await else {
         return;
     };
-    let is_tls = first.starts_with(&[22, 3]);
-    let process = inbound
-        .peer_addr()
-        .ok()
-        .filter(|_| is_tls)
-        .and_then(|peer| owner_of(peer.port()));
+    let process = Arc::new(OnceLock::new());
+    if let Some(peer) = inbound.peer_addr().ok().filter(|_| first.starts_with(&[22, 3])) {
+        // On a busy machine the search takes longer than a node waits for its handshake.
+        let process = Arc::clone(&process);
+        tokio::task::spawn_blocking(move || process.set(owner_of(peer.port())));
+    }
     let way = Way {
         speaker,
         process,
@@ -112,8 +113,8 @@ enum Heading {
 #[derive(Clone)]
 struct Way {
     speaker: Option<NodeId>,
-    /// The sender of a connection with TLS.
-    process: Option<u32>,
+    /// The sender of a connection with TLS, once it is found.
+    process: Arc<OnceLock<Option<u32>>>,
     destination: usize,
     rules: watch::Receiver<Rules>,
 }
@@ -121,7 +122,7 @@ struct Way {
 impl Way {
     /// Returns the current state of the link. Nodes may be introduced after they have connected.
     fn link(&self, rules: &Rules, heading: Heading) -> Link {
-        let by_process = || rules.processes.get(&self.process?).copied();
+        let by_process = || rules.processes.get(self.process.get()?.as_ref()?).copied();
         let Some(from) = self
             .speaker
             .and_then(|identity| rules.node(identity))
