@@ -135,7 +135,11 @@ fn damaged_files_are_moved_aside_until_the_limit_stops_the_repair() {
     write_marker(&nodes);
     let data = data_of(&nodes[2], directory.path());
     let lose_log = |data: &Path| fs::remove_file(first_segment(data)).expect("a log");
-    let lose_identity = |data: &Path| fs::remove_file(data.join("identity")).expect("a file");
+    // An intact log would give the identity back.
+    let lose_identity = |data: &Path| {
+        fs::remove_file(data.join("identity")).expect("a file");
+        damage_log(data);
+    };
     type Damage<'a> = &'a dyn Fn(&Path);
     let damages: [(Damage<'_>, _); 3] = [
         (&damage_log, ".raftlog is damaged at byte"),

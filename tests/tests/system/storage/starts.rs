@@ -115,7 +115,7 @@ fn an_older_list_of_tables_deletes_nothing_and_each_advice_works() {
     write_round(&cluster, 1);
     cluster.stop(0);
 
-    for name in ["base-0001/current", "base-0001", "identity"] {
+    for name in ["base-0001/current", "base-0001"] {
         fs::rename(data.join(name), &moved).expect("it exists");
         let message = refusal(&mut cluster);
         assert!(message.contains("--salvage"), "{message}");
