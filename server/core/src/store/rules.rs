@@ -84,6 +84,8 @@ pub(super) struct Rules {
     pub(super) exempts_chosen_ids: bool,
     /// True if an idempotency key stores neither the answer of a read nor a temporary refusal.
     pub(super) repeats_reads_and_refusals: bool,
+    /// True if the copy of the flush metadata has digests of the tables (`snapshot/digests.rs`).
+    pub(super) has_digests: bool,
     /// Base of the limit for the bytes that a transaction examines (`apply/txn/work.rs`).
     pub(super) max_examined_bytes: u64,
 }
@@ -126,6 +128,7 @@ impl Rules {
         charges_callers: false,
         exempts_chosen_ids: false,
         repeats_reads_and_refusals: false,
+        has_digests: false,
         max_examined_bytes: u64::MAX,
     };
 
@@ -170,6 +173,7 @@ impl Rules {
         max_swept_bytes: 64 << 20,
         exempts_chosen_ids: true,
         repeats_reads_and_refusals: true,
+        has_digests: true,
         max_examined_bytes: 512 << 20,
         ..Rules::V4
     };

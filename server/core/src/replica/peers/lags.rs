@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_protocol::internal::Sites;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::{mutant, planted};
 use raftkv_raft::{self as raft, Index, Time};
 
 use super::Peers;
@@ -29,12 +29,9 @@ impl Peers {
     pub(super) fn follow_lags(&mut self, core: &Core, now: Time) {
         let (learners, commit) = (&core.raft.configuration().learners, core.raft.commit());
         self.lags.retain(|node, _| learners.contains(node));
-        let now = if mutant("deposed_leader_reports_no_lag") {
-            Some(now)
-        } else {
-            core.fresh_as_of
-        };
-        let Some(as_of) = now.filter(|_| core.raft.has_committed_in_term()) else {
+        let confirmed = core.fresh_as_of.filter(|confirmed| *confirmed <= now);
+        planted!("deposed_leader_reports_no_lag" => let confirmed = Some(now));
+        let Some(as_of) = confirmed.filter(|_| core.raft.has_committed_in_term()) else {
             return;
         };
         for progress in learners.iter().filter_map(|learner| core.raft.progress(*learner)) {

@@ -2,7 +2,7 @@
 //!
 //! Nodes flush at different entries. History bridges that for records: of two nodes, the one with the later flush knows
 //! which keys have changed in between. The other replicated rows have no history, so their table must be equal in
-//! both flushes (`digests.rs`).
+//! both flushes (`snapshot/digests.rs`).
 
 use std::iter::Peekable;
 
@@ -11,7 +11,6 @@ use raftkv_protocol::internal::{Flush, FoundRows, WantedRows};
 use raftkv_protocol::{KeySpan, Revision, key_after};
 use raftkv_raft::simulation::planted;
 
-use super::digests;
 use super::spans::{self, is_record};
 use crate::disk::DiskFile;
 use crate::store::base::{BaseView, ReadableBase, ReadableRow};
@@ -137,7 +136,7 @@ impl<V: BaseView, F: DiskFile> Flushed<'_, V, F> {
         } else {
             self.metadata.revision
         };
-        let (kinds, holes) = (digests::shared(&found.flush, &wanted.flush), self.base.holes());
+        let (kinds, holes) = (spans::shared(&found.flush, &wanted.flush), self.base.holes());
         let mut bytes = 0;
         for mut span in kinds.iter().flat_map(|kind| spans::within(&wanted.spans, kind)) {
             let mut unknown = Vec::from_iter(spans::within(&holes, &span));

@@ -7,7 +7,6 @@ use raftkv_protocol::KeySpan;
 use raftkv_protocol::internal::{FoundRows, WantedRows};
 use raftkv_raft::simulation::{buggify, mark, mutant};
 
-use super::digests;
 use super::flushed::{Flushed, Readable, encoded, extent};
 use super::spans::{self, is_record};
 use crate::disk::{Disk, DiskFile};
@@ -18,6 +17,7 @@ use crate::store::records::reading::{damaged, record_of_row};
 use crate::store::records::record::{LazyRecord, Stored};
 use crate::store::records::rows::{self, ATTACHED, DEADLINES};
 use crate::store::snapshot::Builder;
+use crate::store::snapshot::digests;
 use crate::store::values::{value_key, value_row};
 
 /// Memory for the rows of other nodes, in bytes.
@@ -94,7 +94,7 @@ impl Lacks {
 
     /// Closes the holes that hide no current row of their table: its certain rows have its digest.
     fn take_whole_tables<V: BaseView, F: DiskFile>(&mut self, own: &Flushed<'_, V, F>) {
-        for (table, digest) in spans::tables().zip(&own.digests) {
+        for (table, digest) in digests::tables().zip(&own.digests) {
             let is_doubtful = digest.is_some() && spans::within(&self.holes, &table).next().is_some();
             let Some(Ok(rows)) = is_doubtful.then(|| own.base.rows(&table)) else {
                 continue;
@@ -200,7 +200,7 @@ impl Lacks {
                 self.cure(key.clone(), theirs.value);
             }
         }
-        let shared = digests::shared(&own.flush(), &found.flush);
+        let shared = spans::shared(&own.flush(), &found.flush);
         let fits = |hole: &KeySpan| {
             spans::contains(&shared, &hole.from)
                 && (!is_record(&hole.from) || own.knows_changes_after(found.revision))

@@ -5,7 +5,6 @@
 //! ```text
 //! mod.rs     follows the entries of the log, and removes what is unknown at the end
 //! copy.rs    copies the certain rows to an empty LSM store
-//! digests.rs tells which tables two flushes have in common
 //! doubts.rs  decides whether an entry depends on something unknown
 //! flushed.rs reads the intact rows of a state for another node
 //! lacks.rs   finds what a state lacks, and takes it from the rows of other nodes
@@ -13,7 +12,6 @@
 //! ```
 
 mod copy;
-mod digests;
 mod doubts;
 mod flushed;
 mod lacks;
@@ -39,7 +37,6 @@ use super::tables::outcome::Outcome;
 use super::values::loaded;
 use crate::disk::Disk;
 use copy::value_of;
-pub(crate) use digests::digests_in;
 use doubts::{Doubts, Known, Users, inner};
 pub(crate) use flushed::{Flushed, Readable};
 pub(crate) use lacks::{Lacks, rebuild};

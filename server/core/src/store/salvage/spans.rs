@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use raftkv_protocol::KeySpan;
+use raftkv_protocol::internal::Flush;
+use raftkv_raft::simulation::planted;
 
-use crate::store::records::rows::{
-    self, ATTACHED, AUTH, BATCHES, COMPACTIONS_ROW, HOLD, LEASES, RECORDS, SESSIONS, SUMMARY_ROW, VALUE_LISTS,
-};
+use crate::store::records::rows::{self, RECORDS};
+use crate::store::snapshot::digests::tables;
 
 pub(super) fn between(from: &[u8], to: &[u8]) -> KeySpan {
     KeySpan {
@@ -18,17 +19,18 @@ pub(super) fn records() -> KeySpan {
     between(&[RECORDS], rows::RECORDS_END)
 }
 
-/// The rows of each replicated table, ascending. Stored digests have this order.
-pub(super) fn tables() -> impl Iterator<Item = KeySpan> {
-    let bounds: [(&[u8], &[u8]); 6] = [
-        (&[LEASES], &[ATTACHED]),
-        (&[SESSIONS], COMPACTIONS_ROW),
-        (COMPACTIONS_ROW, SUMMARY_ROW),
-        (&[AUTH], &[HOLD]),
-        (&[HOLD], &[BATCHES]),
-        (&[BATCHES], &[VALUE_LISTS]),
-    ];
-    bounds.into_iter().map(|(from, to)| between(from, to))
+/// The rows that one flush can have in common with another: the records, and the tables that are equal in both.
+pub(super) fn shared(one: &Flush, other: &Flush) -> Vec<KeySpan> {
+    let digest = |flush: &Flush, table: usize| flush.digests.get(table).copied().flatten();
+    let is_equal = |table: usize| {
+        planted!("tables_of_any_flush_fit" => return true);
+        one.index == other.index || digest(one, table).is_some_and(|own| Some(own) == digest(other, table))
+    };
+    let tables = tables().enumerate().filter(|(table, _)| is_equal(*table));
+    [records()]
+        .into_iter()
+        .chain(tables.map(|(_, span)| span))
+        .collect()
 }
 
 /// The rows that are equal on all nodes at one entry. All other rows follow from these, or belong to one node.

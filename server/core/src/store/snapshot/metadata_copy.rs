@@ -10,13 +10,12 @@
 
 use std::io::{self, ErrorKind};
 
-use raftkv_protocol::ClusterVersion;
-
+use super::digests::digests_in;
 use crate::disk::{Disk, DiskFile};
 use crate::store::base::Base;
 use crate::store::error::io_error;
 use crate::store::history::History;
-use crate::store::salvage::digests_in;
+use crate::store::rules::Rules;
 use crate::store::{FlushMetadata, StoreError, StoreNumber};
 
 const MAGIC: &[u8; 8] = b"raftkvMD";
@@ -51,7 +50,7 @@ pub(crate) fn copy_flush(
     (store, base): (StoreNumber, &impl Base),
     metadata: &FlushMetadata,
 ) -> Result<(), StoreError> {
-    if metadata.cluster_version() < ClusterVersion::V5 {
+    if !Rules::of(metadata.cluster_version()).has_digests {
         return copy_metadata(disk, store, metadata);
     }
     let head = postcard::to_extend(&digests_in(&base.view()?), MAGIC_WITH_DIGESTS.to_vec());

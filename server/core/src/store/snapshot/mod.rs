@@ -29,6 +29,7 @@
 //! state_file.rs fills a store from an extract of an archive
 //! pointer.rs    number of the current store in the data directory
 //! metadata_copy.rs  the member list of a store that cannot be opened
+//! digests.rs    digests of the tables, which that copy keeps
 //! contents.rs   reads the state in a snapshot, for its conversion to another format
 //! ```
 
@@ -36,6 +37,7 @@ mod backup;
 mod builder;
 mod contents;
 mod difference;
+pub(crate) mod digests;
 mod for_client;
 mod intake;
 mod metadata_copy;

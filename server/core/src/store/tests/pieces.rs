@@ -12,8 +12,9 @@ use super::values::flush;
 use crate::disk::{SimulatedDisk, SimulatedFile};
 use crate::store::base::{Base, BaseConfig, BaseView, LsmBase, LsmView, ReadableBase, TwinBase};
 use crate::store::records::rows;
-use crate::store::salvage::{Flushed, Lacks, Readable, digests_in, rebuild};
+use crate::store::salvage::{Flushed, Lacks, Readable, rebuild};
 use crate::store::snapshot::Builder;
+use crate::store::snapshot::digests::digests_in;
 use crate::store::{FlushMetadata, StoreNumber, Stored, flush_metadata_in, record_in};
 
 const SEEDS: u64 = 60;
