@@ -274,7 +274,10 @@ fn forget<F: crate::disk::DiskFile>(
         Some(memtable.number) < needed_from && memtable.span().last < kept.oldest_kept
     };
     let count = kept.memtables.iter().take_while(may_go).count();
-    let next = kept.memtables.get(count..count + 2);
+    let named = kept
+        .memtables
+        .partition_point(|memtable| Some(memtable.number) < kept.ingested);
+    let next = kept.memtables.get(named..named + 2);
     if next.is_some_and(|next| next[0].span().last < kept.oldest_kept && next[1].images().is_some()) {
         mark("history: trim between the before-images and the ingest of a flush");
     }

@@ -36,7 +36,11 @@ pub(super) fn sweeps() -> Vec<Sweep> {
             what: "history becomes too old while slow flushes write large values",
             scenario: trimming(),
             disks: &[0],
-            marks: &["memtable flushed", "history: generations trimmed"],
+            marks: &[
+                "memtable flushed",
+                "history: generations trimmed",
+                "history: trim between the before-images and the ingest of a flush",
+            ],
         },
     ]
 }
@@ -99,7 +103,7 @@ fn trimming() -> Scenario {
         freeze_log_bytes: 200,
         history_age_us: 1_000,
         seal_us: 300,
-        flush_us: 100_000,
+        flush_us: 130_000,
         ..StorePlan::default()
     };
     plan.workload.value_bytes = 2_000;
