@@ -125,3 +125,6 @@ podSecurityContext:
   seccompProfile: {type: RuntimeDefault}
 
 clusterDomain: cluster.local
+
+# Lets Helm print the log of a Job that has failed. Keep it off with Flux, whose helm-controller crashes on that.
+printHookLogs: false

@@ -143,7 +143,7 @@ start_pending_pods() {
 
 a_failed_install_can_be_repeated() {
     begin repeated
-    refuses "unexpected argument '--cache-size" install_chart --set settings.cache-size=1
+    refuses "unexpected argument '--cache-size" install_chart --set settings.cache-size=1,printHookLogs=true
     start_pending_pods 3
     prints '*uninstalled' helm uninstall "$release"
     start_pending_pods 1
@@ -212,7 +212,7 @@ a_release_of_the_first_chart_is_upgraded() {
     start_first_release
     archive_grows
     before=$(secret_sums) versions=$(secret_versions) pods=$(pod_ids)
-    refuses "unexpected argument '--backup-user" try_upgrade
+    refuses "unexpected argument '--backup-user" try_upgrade --set printHookLogs=true
     prints "$pods" pod_ids
     upgrade --set image.tag=test
     is_whole 3

@@ -50,7 +50,7 @@ bad_values_fail_before_a_node_exists() {
     refuses 'has no Secret absent' install_chart --set auth.existingSecret=absent
     prints '*created' kubectl create secret generic incomplete --from-literal tls.crt=text
     refuses 'lacks the key tls.key' install_chart --set tls.existingSecret=incomplete
-    refuses "unexpected argument '--cache-size" install_chart --set settings.cache-size=1
+    refuses "unexpected argument '--cache-size" install_chart --set settings.cache-size=1,printHookLogs=true
     prints '' kubectl get statefulsets --output name
     prints '*uninstalled' helm uninstall "$release"
 }

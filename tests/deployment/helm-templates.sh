@@ -46,6 +46,11 @@ each_option_changes_the_resources() {
     prints '*"--history-events=20000000"*' render replicas=3 --values <(echo 'settings: {history-events: 20000000}')
 }
 
+helm_prints_the_logs_of_jobs_only_on_request() {
+    [[ $(render replicas=3) != *hook-output-log-policy* ]] || fail "that annotation crashes the controller of Flux"
+    prints '*hook-output-log-policy: hook-failed*' render printHookLogs=true
+}
+
 the_certificate_of_cert_manager_fits_the_nodes() {
     local values=tls.certManager.issuerRef.name=a
     prints '*secretName: raftkv-issued *commonName: raftkv.shop.svc *"[*].raftkv.shop.svc"*"raftkv-client.shop.svc"*' \
@@ -194,5 +199,5 @@ check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_thos
     the_archiver_restarts_with_each_generated_password a_wrong_public_key_is_refused \
     numbers_and_booleans_are_taken_as_meant_or_refused each_pod_takes_resources_labels_annotations_and_placement \
     the_jobs_have_the_limits_and_the_machines_of_the_nodes_by_default the_values_of_the_first_chart_are_enough \
-    each_advised_upgrade_keeps_the_earlier_values \
+    each_advised_upgrade_keeps_the_earlier_values helm_prints_the_logs_of_jobs_only_on_request \
     a_change_of_replicas_restarts_no_pod bad_values_are_refused_with_their_cause

@@ -56,5 +56,7 @@ metadata:
   annotations:
     helm.sh/hook: post-install,post-upgrade,post-rollback
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- if .Values.printHookLogs }}
     helm.sh/hook-output-log-policy: hook-failed
+    {{- end }}
 spec: {{- include "raftkv.setupJob" . | nindent 2 }}

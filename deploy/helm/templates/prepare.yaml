@@ -43,7 +43,9 @@ metadata:
   annotations:
     helm.sh/hook: {{ $events }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- if .Values.printHookLogs }}
     helm.sh/hook-output-log-policy: hook-failed
+    {{- end }}
 spec:
   backoffLimit: 0
   template:

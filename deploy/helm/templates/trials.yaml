@@ -54,7 +54,9 @@ metadata:
     helm.sh/hook: pre-install,pre-upgrade,pre-rollback
     helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+    {{- if .Values.printHookLogs }}
     helm.sh/hook-output-log-policy: hook-failed
+    {{- end }}
 spec:
   backoffLimit: 0
   # Kubernetes would try to pull an absent image for ever, and not each tool has a time limit.
