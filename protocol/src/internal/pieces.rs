@@ -21,7 +21,7 @@ pub struct Pieces<T> {
     pub rows: T,
 }
 
-/// What shows whether two flushed states have equal leases, users and other tables.
+/// The index and the digests of a flush. They show whether two states have equal leases, users and other tables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Flush {
     /// The last entry of the state.

@@ -13,7 +13,7 @@ pub enum Placement {
     Voters(Vec<NodeName>),
 }
 
-/// What a node knows about the sites.
+/// The preferred leaders and the lag of learners, as one node reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sites {
     /// The members that should lead.

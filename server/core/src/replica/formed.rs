@@ -315,7 +315,7 @@ impl Formed {
         self.former_files.measured(&self.core, now, progress, out);
     }
 
-    /// A learner must not slow the voters, so it only falls behind.
+    /// The backlog of a voter slows writes. That of a learner does not (R150).
     fn follower_lags(&mut self, now: Time, follower: NodeId, delay_ms: u32) {
         let (raft, follower) = (&self.core.raft, raft::NodeId(follower.0));
         if raft.progress(follower).is_some()

@@ -1,8 +1,8 @@
 //! The lag of learners: the age beyond which one has every acknowledged write (R150).
 //!
 //! The leader compares the progress of each learner with its own commit index as of its last read index; without one, it
-//! may be deposed. A learner has a bound of its own, from the read index for which it asks each second. So each site has a figure while it cannot hear the other, and
-//! neither needs the other's clock.
+//! may be deposed. A learner has a bound of its own, from the read index for which it asks each second.
+//! So each site has a figure while it cannot hear the other, and neither needs the other's clock.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use raftkv_raft::{self as raft, Index, Time};
 use super::Peers;
 use crate::replica::shared::core::Core;
 
-/// What a leader knows about a learner.
+/// The progress of a learner, as its leader measures it.
 #[derive(Debug)]
 pub(super) struct Lag {
     /// The latest time as of which it has all committed entries.
