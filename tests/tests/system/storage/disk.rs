@@ -6,6 +6,8 @@ mod giving_way;
 mod snapshots;
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -349,12 +351,21 @@ fn the_room_of_deleted_keys_comes_back_without_further_writes() {
     assert_never_stopped(cluster.node(0));
 }
 
-/// Fills the disk with a file until only `mib` are free. Removing the file frees the space again.
+/// Grows a file until at most `mib` are free. Removing the file frees the space again.
+///
+/// The node can write meanwhile, so each step takes only a part of what is left.
 fn leave_mib(disk: &SmallDisk, mib: u64) -> PathBuf {
-    let file = disk.path.join("of another program");
-    let size = free_mib(disk).checked_sub(mib).expect("more free space") << 20;
-    std::fs::write(&file, vec![1; size as usize]).expect("the space was free");
-    file
+    let path = disk.path.join("of another program");
+    let file = File::options().append(true).create(true).open(&path);
+    let mut file = file.expect("the directory is writable");
+    while let excess @ 1.. = free_mib(disk).saturating_sub(mib) {
+        let step = vec![1; (excess.min(8) << 20) as usize];
+        match file.write_all(&step) {
+            Err(error) if error.kind() != ErrorKind::StorageFull => panic!("{}: {error}", path.display()),
+            _ => {}
+        }
+    }
+    path
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
             put_long_keys(&cluster, &prefix, &Value::Null).status == 200
         });
     }
-    let other = leave_mib(&disk, 32);
+    leave_mib(&disk, 32);
     eventually("a full disk", || {
         cluster.node(0).metric("raftkv_disk_is_low") == Some(1.0)
     });
@@ -117,7 +117,6 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
             cluster.kvctl().run(&["delete", "--prefix", &prefix]).code == Some(0)
         });
     }
-    std::fs::remove_file(other).expect("it exists");
     leave_mib(&disk, 18);
     let stopped = cluster
         .kvctl()
