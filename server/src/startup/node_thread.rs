@@ -149,7 +149,7 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
         clock,
         log,
         snapshots: SnapshotWorkers::start(
-            storage.directory,
+            (storage.directory, storage.beside),
             storage.reserve_bytes,
             storage.store.number,
             &event_queue,

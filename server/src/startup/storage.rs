@@ -25,6 +25,8 @@ pub(crate) struct Storage {
     pub(crate) log: Option<Log<RealDisk>>,
     pub(crate) store: StoreFiles,
     pub(crate) directory: RealDirectory,
+    /// The data directory, if the node waits beside its files.
+    pub(crate) beside: Option<RealDirectory>,
     /// Disk space that a received snapshot leaves free.
     pub(crate) reserve_bytes: u64,
     pub(crate) restored: Option<Restored>,
@@ -78,6 +80,7 @@ impl Storage {
                 disk: disk.clone(),
             },
             directory: opened.directory,
+            beside: opened.beside,
             reserve_bytes: config.reserve_bytes,
             membership: opened
                 .restored

@@ -50,9 +50,9 @@ pub(crate) struct SnapshotWorkers {
 }
 
 impl SnapshotWorkers {
-    /// A received snapshot leaves `reserve_bytes` of the disk free.
+    /// A received snapshot leaves `reserve_bytes` of the disk free. `beside` has the files beside which the node waits.
     pub(crate) fn start(
-        directory: RealDirectory,
+        (directory, beside): (RealDirectory, Option<RealDirectory>),
         reserve_bytes: u64,
         current: StoreNumber,
         event_queue: &EventQueue,
@@ -63,7 +63,7 @@ impl SnapshotWorkers {
         let sender = worker("snapshot out", event_queue, move |event_queue| {
             send(&send_queue, event_queue)
         })?;
-        let incoming = Incoming::new(directory.clone(), current);
+        let incoming = Incoming::new(directory.clone(), current).beside(beside);
         let (received, filled) = (incoming.received(), directory.clone());
         let taker = worker("snapshot in", event_queue, move |event_queue| {
             take(incoming, &filled, reserve_bytes, &take_queue, event_queue)

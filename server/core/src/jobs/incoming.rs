@@ -96,6 +96,13 @@ impl<D: Directory> Incoming<D> {
         }
     }
 
+    /// Reads the rows for other members from the files beside which the node waits, if it does.
+    #[must_use]
+    pub fn beside(mut self, files: Option<D>) -> Incoming<D> {
+        self.mender = files.map_or(self.mender, Mender::beside);
+        self
+    }
+
     /// The place of the complete snapshots.
     #[must_use]
     pub fn received(&self) -> ReceivedStores<D> {

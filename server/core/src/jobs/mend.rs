@@ -68,6 +68,8 @@ type Place = Option<(StoreNumber, u64)>;
 /// The jobs of `Output::Mend`.
 pub(super) struct Mender<D: Directory> {
     directory: D,
+    /// Whether the node only reads this directory, and cannot repeat its log.
+    is_beside: bool,
     /// The mend in place.
     patch: Option<(Open<D>, Lacks)>,
     unopened: Option<Unopened<D>>,
@@ -93,8 +95,16 @@ impl<D: Directory> Mender<D> {
     pub(super) fn new(directory: D) -> Mender<D> {
         Mender {
             directory,
+            is_beside: false,
             patch: None,
             unopened: None,
+        }
+    }
+
+    pub(super) fn beside(directory: D) -> Mender<D> {
+        Mender {
+            is_beside: true,
+            ..Mender::new(directory)
         }
     }
 
@@ -171,8 +181,11 @@ impl<D: Directory> Mender<D> {
             return Ok(self.unopened.insert(known));
         }
         let path = self.directory.base_path(store).ok_or("its store has no files")?;
-        let mut remains =
-            Remains::survey_store(self.directory.disk(), &path, Some(store)).map_err(described)?;
+        let surveyed = match self.is_beside {
+            true => Remains::survey_rows(self.directory.disk(), &path, store),
+            false => Remains::survey_store(self.directory.disk(), &path, Some(store)),
+        };
+        let mut remains = surveyed.map_err(described)?;
         if !remains.give_up_misplaced().map_err(described)? {
             return Err("the last entry of its state is unknown".to_owned());
         }

@@ -21,6 +21,8 @@ use crate::store::{FlushMetadata, StoreNumber, flush_metadata_in, tables_in};
 pub struct Opened<D: Directory> {
     /// Their directory. It is a folder of the data directory if the node waits beside its files.
     pub directory: D,
+    /// The data directory, if the node waits beside its files.
+    pub beside: Option<D>,
     /// The identity of the node.
     pub identity: NodeId,
     /// The log; `None`: the node belongs to no cluster yet.
@@ -156,6 +158,7 @@ pub(super) fn whole<D: Directory>(
     (found.stop, found.damage) = (survey.stop, survey.record);
     Ok(Opened {
         directory: directory.clone(),
+        beside: None,
         identity: survey.identity,
         log,
         store,
@@ -199,6 +202,7 @@ pub(super) fn without_state<D: Directory>(
     (found.origin, found.stop, found.damage) = (survey.origin, survey.stop, survey.record);
     Ok(Opened {
         directory: directory.clone(),
+        beside: None,
         identity: survey.identity,
         log: Some(log),
         store,
@@ -255,7 +259,7 @@ pub(super) fn beside<D: Directory>(
     let mut loss = files::loss(cause, DamagedFiles::InPlace, &former_members, &settings.name);
     loss.was_removed = left == Some(Restart::Removed);
     if !matches!(left, Some(Restart::Removed | Restart::SecondCluster)) {
-        loss.remains = remains_in(disk, survey.flushed.as_ref());
+        loss.remains = remains_in(disk, &survey);
     }
     let recheck = can_pass.then(|| Recheck {
         directory: directory.clone(),
@@ -268,6 +272,7 @@ pub(super) fn beside<D: Directory>(
     });
     Ok(Opened {
         directory: scratch,
+        beside: Some(directory.clone()),
         identity: fresh,
         log: None,
         store,

@@ -161,6 +161,11 @@ impl<D: Directory> Survey<D> {
         self.entries.iter().any(|entry| entry == name)
     }
 
+    /// Returns whether a mark says that the state can differ from that of the other members.
+    fn is_state_doubted(&self) -> bool {
+        self.has("quarantine") || self.has("stopped")
+    }
+
     fn read_identity(&mut self, disk: &D::Disk, settings: &Settings) -> Result<(), Fault> {
         self.facts.identity = match self.unless_damaged(identity::load(disk))? {
             None => owner_of_intact_log(disk, settings).map_or(Identity::Damaged, Identity::InTheLog),
@@ -259,7 +264,7 @@ impl<D: Directory> Survey<D> {
         if self.unless_damaged(covered)?.is_none() {
             self.facts.log = decide::Log::Damaged;
         }
-        let is_doubted = self.has("quarantine") || self.has("stopped") || self.record.store >= Some(store);
+        let is_doubted = self.is_state_doubted() || self.record.store >= Some(store);
         self.facts.sound_state_of = flushed.as_ref().and_then(cluster_of).filter(|_| !is_doubted);
         (self.store, self.flushed) = (store, flushed);
         Ok(())
@@ -341,12 +346,18 @@ pub fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Memb
 }
 
 /// The readable part of files that a node cannot use; `None`: they name no cluster.
-pub(super) fn remains_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Option<Remains> {
+pub(super) fn remains_in<D: Directory>(disk: &D::Disk, survey: &Survey<D>) -> Option<Remains> {
+    let flushed = survey.flushed.as_ref();
     let membership = Membership::decode(&last_configuration(disk, flushed)?).ok()?;
     let in_log = ReadableLog::survey(disk).ok().and_then(|log| log.last_readable());
     let in_state = flushed.map(|flushed| (flushed.applied.term.0, flushed.applied.index.get()));
     let last = in_log.max(in_state).unwrap_or_default();
-    Some(Remains { membership, last })
+    Some(Remains {
+        membership,
+        last,
+        // A node that was behind may have applied entries that were never committed.
+        is_state_trusted: !survey.is_state_doubted() && survey.facts.identity != Identity::GivenUp,
+    })
 }
 
 /// The owner of the log, if that is intact after the last flush, and gives it the name of this node.

@@ -121,6 +121,30 @@ impl<D: Disk> Remains<D> {
             let flushed = certain_metadata(earlier)?.flatten();
             Ok(flushed.is_some_and(|flushed| log.covers(flushed.applied.index, applied)))
         })?;
+        Remains::placed(disk, base, log, store)
+    }
+
+    /// Like [`Remains::survey_store`], but it keeps the rows that the log could repeat, for another node.
+    pub(crate) fn survey_rows(
+        disk: &D,
+        base: &Path,
+        store: StoreNumber,
+    ) -> Result<Remains<D>, RecoveryError> {
+        Remains::placed(
+            disk,
+            ReadableBase::survey(base)?,
+            ReadableLog::survey(disk)?,
+            Some(store),
+        )
+    }
+
+    /// Finds the entry at which the rows of `base` end.
+    fn placed(
+        disk: &D,
+        base: ReadableBase,
+        log: ReadableLog<D>,
+        store: Option<StoreNumber>,
+    ) -> Result<Remains<D>, RecoveryError> {
         let copy = || store.and_then(|store| current_copy(disk, store)).map(Some);
         let start = match certain_metadata(&base)?.or_else(copy) {
             Some(Some(flushed)) => Start::Flushed(Box::new(flushed)),

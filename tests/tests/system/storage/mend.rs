@@ -155,6 +155,32 @@ fn three_nodes_with_damaged_tables_lists_identities_and_flushed_logs_return() {
 }
 
 #[test]
+fn a_member_whose_unflushed_log_is_damaged_sends_the_records_that_only_it_has() {
+    let keys = keys(0);
+    let mut scene = Scene::stopped_after(true, |scene| write(scene, &keys));
+    scene.cluster.start_all();
+    scene.cluster.wait_until_ready();
+    for key in ["unflushed", "later"] {
+        scene.put(key, &format!("the value of {key}"));
+        assert!(scene.read(0, key).is_some());
+    }
+    scene.cluster.kill9_all();
+    flip(&scene.cluster.data_directory(0), "the value of unflushed");
+    let value = keys["k121"].as_ref().expect("a value");
+    (1..3).for_each(|node| drop(flip(&scene.base(node).join("tables"), &value[100..120])));
+    scene.cluster.start_all();
+    for node in (0..3).rev() {
+        let tail = || scene.cluster.node(node).output_tail();
+        assert!(serves(&scene, node, &keys, deadline()), "{}", tail());
+        assert_eq!(
+            scene.read(node, "unflushed").as_deref(),
+            Some("the value of unflushed")
+        );
+    }
+    assert!(scene.cluster.node(0).output().contains("under a new identity"));
+}
+
+#[test]
 fn a_value_is_mended_in_place_and_blocks_in_bounded_memory() {
     let (keys, mib) = (keys(0), size("MEND_MIB", 4));
     let mut scene = Scene::stopped_after(false, |scene| {

@@ -14,6 +14,7 @@
 
 mod others;
 mod rejoining;
+mod sending;
 
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use raftkv_raft::simulation::{mark, planted};
 
 use self::others::Others;
 use self::rejoining::Rejoining;
+use self::sending::Readers;
 use super::bootstrap::Bootstrapped;
 use crate::replica::peers::new_nodes::{NewNodes, send_version};
 use crate::replica::shared::outbox::Outbox;
@@ -113,6 +115,7 @@ pub(crate) struct Bootstrapping {
     others: Others,
     versions: NewNodes,
     pub(crate) rejoining: Rejoining,
+    readers: Readers,
 }
 
 /// State of a node that is to join a running cluster, and therefore never bootstraps one.
@@ -162,6 +165,7 @@ impl Bootstrapping {
             statements,
             versions: NewNodes::default(),
             rejoining: Rejoining::new(settings.may_repair),
+            readers: Readers::new(),
             ours,
         }
     }
@@ -190,6 +194,7 @@ impl Bootstrapping {
                 introduction,
                 restore,
             } => self.meet(now, &introduction, Some(&restore), out),
+            NodeMessage::AskPieces(request) => self.pieces_asked(*request, out),
             // All other messages are for members.
             _ => {}
         }

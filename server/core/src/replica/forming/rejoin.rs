@@ -29,6 +29,8 @@ pub(crate) struct Remains {
     pub(crate) membership: Membership,
     /// Term and index of their last entry.
     pub(crate) last: (u64, u64),
+    /// Whether nothing suggests that their state has left the history of the cluster.
+    pub(crate) is_state_trusted: bool,
 }
 
 impl DataLoss {

@@ -8,6 +8,7 @@ use super::{Author, Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::forming::bootstrap::Bootstrapped;
 use crate::replica::forming::rejoin::Progress;
+use crate::replica::types::mend::Mended;
 use crate::replica::{Input, LogEvent, Output};
 
 impl Replica {
@@ -45,6 +46,11 @@ impl Replica {
             )) => mark("membership message to an unformed node dropped"),
             Input::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
             Input::Message(message) => bootstrapping.step(now, message, &mut self.out),
+            Input::Mended(result) => {
+                if let Mended::Read(read) = *result {
+                    bootstrapping.pieces_read(read, &mut self.out);
+                }
+            }
             // The others are results of an earlier process, or concern a state or a member. A node without a log has neither.
             _ => {}
         }

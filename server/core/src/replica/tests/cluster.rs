@@ -375,6 +375,7 @@ impl Cluster {
             .rfind(|entry| entry.kind == EntryKind::Configuration)
             .unwrap();
         crate::internal::Remains {
+            is_state_trusted: true,
             membership: Membership::decode(&configuration.payload).unwrap(),
             last: (last.term.0, last.index.get()),
         }
