@@ -217,6 +217,26 @@ fn no_fault_of_a_file_costs_a_promise_or_a_copy() {
     );
 }
 
+#[test]
+fn r123_the_state_beside_a_damaged_log_is_trusted_unless_it_may_have_another_history() {
+    let mut damaged = Images::new().whole;
+    damaged.retain(|name, _| name.extension().is_none_or(|ending| ending != "raftlog"));
+    let mut quarantined = damaged.clone();
+    quarantined.insert("quarantine".into(), b"a mark that is damaged too".to_vec());
+    let cases = [
+        (&damaged, None),
+        (&quarantined, None),
+        (&damaged, left(Restart::Behind)),
+    ];
+    let are_trusted = cases.map(|(image, left)| {
+        let place = copy(image);
+        let opened = open_after(place.path(), left).unwrap();
+        assert!(opened.beside.is_some());
+        opened.found.loss.unwrap().remains.unwrap().is_state_trusted
+    });
+    assert_eq!(are_trusted, [true, false, false]);
+}
+
 /// A link to itself stands for a denied file, because root can read everything.
 #[test]
 fn only_a_file_that_is_not_found_counts_as_missing() {

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, Request};
+use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
+use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, NodeId, Request, Revision};
 
 use super::cluster::{Cluster, address, code, config, found, get, put, put_with_ttl};
-use crate::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
+use crate::internal::Remains;
+use crate::replica::{DamagedFiles, DataLoss, Input, NodeConfig, Output, WarningKind};
 
 const WHILE: Duration = Duration::from_secs(12);
 
@@ -78,7 +80,10 @@ fn move_node3(cluster: &mut Cluster, members: &[usize]) {
 
 /// Starts a machine that waits beside its files.
 fn damage(cluster: &mut Cluster, machine: usize) {
-    let remains = cluster.remains(machine);
+    wait_beside(cluster, machine, cluster.remains(machine));
+}
+
+fn wait_beside(cluster: &mut Cluster, machine: usize, remains: Remains) {
     let others = remains
         .membership
         .members
@@ -92,6 +97,39 @@ fn damage(cluster: &mut Cluster, machine: usize) {
     loss.remains = Some(remains);
     cluster.wipe(machine);
     cluster.start_with(machine, |start| start.found.loss = Some(loss));
+}
+
+#[test]
+fn r123_a_node_without_a_log_sends_pieces_only_of_a_trusted_state_and_only_to_members() {
+    let reads = [(true, true), (false, true), (true, false)].map(|(is_state_trusted, is_member)| {
+        let mut cluster = site(3, 0, 1);
+        let remains = Remains {
+            is_state_trusted,
+            ..cluster.remains(0)
+        };
+        let request = Pieces {
+            cluster: remains.membership.cluster,
+            from: if is_member {
+                cluster.node(1).identity()
+            } else {
+                NodeId(7)
+            },
+            number: 1,
+            rows: WantedRows {
+                flush: Default::default(),
+                revision: Revision(1),
+                spans: Vec::new(),
+            },
+        };
+        cluster.kill(0);
+        wait_beside(&mut cluster, 0, remains);
+        let (now, mut outputs) = (cluster.now, Vec::new());
+        let node = cluster.node_mut(0);
+        node.handle(now, Input::Message(NodeMessage::AskPieces(Box::new(request))));
+        node.poll(now, &mut outputs);
+        outputs.iter().any(|output| matches!(output, Output::Mend(_)))
+    });
+    assert_eq!(reads, [true, false, false]);
 }
 
 #[test]
