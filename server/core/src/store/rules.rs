@@ -30,6 +30,9 @@ pub(super) struct Rules {
     /// True if large deletes are applied in steps (`apply/sweep.rs`), and keys expire before the ranges of a command
     /// are read.
     pub(super) has_sweeps: bool,
+    /// Number of the changes of a transaction after which the others follow in steps. It is a rule, because the receipt of a
+    /// command enters the state hash before them.
+    pub(super) changes_before_steps: usize,
     /// Maximum number of keys that the ranges of a transaction delete.
     pub(super) max_swept_keys: u64,
     /// Maximum total length of these keys, and approximately of the keys of a lease. Values do not count.
@@ -102,6 +105,7 @@ impl Rules {
         max_user_roles: 0,
         max_rate_limits: 0,
         has_sweeps: false,
+        changes_before_steps: usize::MAX,
         max_swept_keys: MAX_TXN_KEYS as u64,
         max_swept_bytes: u64::MAX,
         max_replayed_bytes: 256 << 20,
@@ -170,6 +174,7 @@ impl Rules {
     pub(super) const V5: Rules = Rules {
         version: ClusterVersion::V5,
         max_attached_bytes: 2 << 30,
+        changes_before_steps: 1024,
         max_swept_bytes: 64 << 20,
         exempts_chosen_ids: true,
         repeats_reads_and_refusals: true,

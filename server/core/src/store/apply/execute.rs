@@ -179,7 +179,10 @@ impl Store {
         if !plan.changes.is_empty() {
             let revision = self.next_revision();
             self.effects.add(kind::TXN, revision.0);
-            for (key, change) in &plan.changes {
+            for (count, (key, change)) in plan.changes.iter().enumerate() {
+                if count == self.rules.changes_before_steps {
+                    self.sweep.pause();
+                }
                 self.carry_out(key, change, revision);
             }
         }

@@ -11,7 +11,7 @@
 //! txn/        what a plan reads: memory, or a snapshot view on the lookup thread
 //! written.rs  keys and ranges written so far by a transaction
 //! expiry.rs   expiry of keys, leases, sessions and idempotency keys
-//! sweep.rs    deletes of many keys, applied in steps
+//! sweep.rs    changes of many keys, applied in steps
 //! replay.rs   replay of another store
 //! needs.rs    keys and ranges that a command depends on
 //! ranges.rs   content of the ranges that a transaction depends on

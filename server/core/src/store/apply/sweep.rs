@@ -1,8 +1,8 @@
-//! Sweeps: deletes of so many keys that the entry is applied in steps.
+//! Sweeps: changes of so many keys that the entry is applied in steps.
 //!
 //! A step deletes at most [`KEYS_PER_STEP`] keys. The entry then waits for the lookup thread, which reads the
 //! keys of the next step, and the node handles heartbeats in the meantime. The keys of a lease are in memory,
-//! so its steps are separated by empty lookups.
+//! and so are the changes that a transaction names. Their steps are separated by empty lookups.
 //!
 //! The size of the steps has no effect on records, events or the state hash. Between two steps the store
 //! holds a part of a revision ([`Store::is_within_entry`]). Readers then wait, the events stay in their buffer,
@@ -33,6 +33,9 @@ use crate::store::tables::leases::PackedKeys;
 /// Maximum number of keys that one step deletes.
 pub(in crate::store) const KEYS_PER_STEP: usize = 4096;
 
+/// Maximum number of the named changes of a transaction in one step. A put with a lease costs several deletes.
+pub(in crate::store) const CHANGES_PER_STEP: usize = 1024;
+
 /// Changes of the current revision that are not applied yet, in order.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
@@ -47,11 +50,13 @@ enum Part {
     Keys(PackedKeys),
     /// A stored part of a replayed revision is applied, as one step.
     Replayed(Bytes),
-    /// A change that follows a large delete in its transaction.
+    /// The following changes wait for another step.
+    Pause,
+    /// A change that follows one of the other parts in its transaction.
     Later(Later),
 }
 
-/// A small change that waits for the large deletes before it, so that events keep the order of the operations.
+/// A small change that waits for the steps before it, so that events keep the order of the operations.
 #[derive(Debug)]
 pub(super) enum Later {
     Put {
@@ -79,6 +84,11 @@ impl Sweep {
     /// Adds the stored parts of a replayed revision.
     pub(super) fn replay(&mut self, parts: Vec<Bytes>) {
         self.rest.extend(parts.into_iter().map(Part::Replayed));
+    }
+
+    /// Leaves all further changes of this revision to later steps.
+    pub(super) fn pause(&mut self) {
+        self.rest.push_back(Part::Pause);
     }
 
     pub(super) fn postpone(&mut self, change: Later) {
@@ -156,8 +166,8 @@ impl Store {
                 most_keys: keys_per_step(*left),
                 memory: self.pin_within_entry(),
             }),
-            Part::Keys(_) | Part::Replayed(_) => ScanWanted::Pause,
-            Part::Later(_) => unreachable!("a step ends before a large delete"),
+            Part::Keys(_) | Part::Replayed(_) | Part::Pause => ScanWanted::Pause,
+            Part::Later(_) => unreachable!("a step ends before a part that needs a lookup"),
         })
     }
 
@@ -179,14 +189,21 @@ impl Store {
                 self.replay_part(&part);
                 None
             }
+            (Some(Part::Pause), ScanFound::Pause) => None,
             _ => unreachable!("a step follows its own lookup"),
         };
         if let Some(rest) = rest {
             return self.sweep.rest.push_front(rest);
         }
         let is_small = |part: &mut Part| matches!(part, Part::Later(_));
-        while let Some(Part::Later(change)) = self.sweep.rest.pop_front_if(is_small) {
+        for _ in 0..CHANGES_PER_STEP {
+            let Some(Part::Later(change)) = self.sweep.rest.pop_front_if(is_small) else {
+                return;
+            };
             self.catch_up(change, revision);
+        }
+        if self.sweep.rest.front_mut().is_some_and(is_small) {
+            self.sweep.rest.push_front(Part::Pause);
         }
     }
 

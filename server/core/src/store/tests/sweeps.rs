@@ -1,4 +1,4 @@
-//! Deletes that are applied in steps.
+//! Changes that are applied in steps.
 
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -8,7 +8,7 @@ use raftkv_protocol::{
 use raftkv_raft::EntryKind;
 
 use super::rig::Applier;
-use crate::store::apply::sweep::KEYS_PER_STEP;
+use crate::store::apply::sweep::{CHANGES_PER_STEP, KEYS_PER_STEP};
 use crate::store::base::Base;
 use crate::store::history::KeyRange;
 use crate::store::rules::Rules;
@@ -75,6 +75,53 @@ fn events_after(a: &Applier, revision: Revision) -> Vec<(u64, String)> {
 
 fn at(revision: u64, keys: Vec<String>) -> Vec<(u64, String)> {
     keys.into_iter().map(|key| (revision, key)).collect()
+}
+
+#[test]
+fn r131_a_transaction_with_many_changes_takes_steps_and_stays_one_revision() {
+    let mut a = with_large_lease();
+    let (new, old) = (
+        keys("new", 3 * CHANGES_PER_STEP),
+        keys("leased", 2 * CHANGES_PER_STEP),
+    );
+    let deletes = old.iter().map(|key| Op::Delete {
+        keys: Keys::One(key.as_bytes()),
+        previous: Previous::Unwanted,
+    });
+    let puts = new.iter().map(|key| put(key, Lifetime::Lease(LEASE)));
+    let command = CheckedCommand::new(&then(puts.chain(deletes).collect()), &Limits::default()).unwrap();
+    let (entry, before) = (
+        a.entry(EntryKind::Command, 0, command.encoded().clone()),
+        a.store.revision(),
+    );
+    let mut attached = vec![MANY];
+    while a.store.apply(&entry) == Applied::Waits {
+        attached.push(a.store.tables.leases.key_count(LEASE));
+        assert!(a.store.revision() == before && a.store.take_events().is_none());
+        let missing = a.store.missing([&entry].into_iter());
+        let found = BaseRecords::read(
+            &a.base().view().unwrap(),
+            &Vec::from_iter(missing.keys),
+            missing.ranges,
+        );
+        a.store.gathered(entry.id.index, found.unwrap());
+    }
+    attached.push(a.store.tables.leases.key_count(LEASE));
+    let largest_step = attached.windows(2).map(|pair| pair[0].abs_diff(pair[1])).max();
+    assert_eq!(largest_step, Some(CHANGES_PER_STEP));
+    assert_eq!(attached.last(), Some(&(MANY + CHANGES_PER_STEP)));
+    let block = a.store.take_events().unwrap();
+    assert_eq!(
+        block.revisions(),
+        (Revision(before.0 + 1), Revision(before.0 + 1))
+    );
+    assert!(
+        block
+            .events()
+            .iter()
+            .map(|event| &event.key[..])
+            .eq(new.iter().chain(&old).map(String::as_bytes))
+    );
 }
 
 #[test]
