@@ -69,6 +69,7 @@ impl Hub {
         if self.reading.is_some() {
             return None;
         }
+        self.wake_for_large_parts();
         let from = loop {
             self.wake_starved();
             match self.next_ready() {

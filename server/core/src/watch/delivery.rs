@@ -1,6 +1,7 @@
 //! Groups events into parts and sends them to the watches that can receive them.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use raftkv_protocol::{ErrorCode, Failure, Previous, Revision, WatchEvent, WhenSlow};
 use raftkv_raft::Time;
@@ -24,8 +25,14 @@ pub(super) struct Round {
     pub(super) through: Revision,
 }
 
-/// Matching events of each group, by their index.
-type Matches = BTreeMap<GroupNumber, Vec<u32>>;
+/// The events of a portion that each group matches, by their index.
+#[derive(Debug, Default)]
+struct Matches {
+    /// The indices of the portion.
+    events: Range<u32>,
+    /// `None`: the list would take too much memory beside the others, so it is made when it is needed.
+    of_groups: BTreeMap<GroupNumber, Option<Vec<u32>>>,
+}
 
 /// The limit of messages is this many times as high for a watch without credit. Its protocol has no limit of its own.
 const UNMETERED_FACTOR: u64 = 4;
@@ -118,7 +125,7 @@ impl Hub {
         out: &mut Output,
     ) -> Result<(), StoreError> {
         let looked = Looked::new(events, records, self.settings.max_message_bytes);
-        let (mut matches, mut count) = (Matches::new(), 0);
+        let (mut matches, mut count) = (Matches::default(), 0);
         for (place, event) in events.iter().enumerate() {
             let last = place.checked_sub(1).map(|before| events[before].revision);
             if count > self.settings.max_matches
@@ -132,8 +139,17 @@ impl Hub {
                 count = 0;
             }
             let place = u32::try_from(place).expect("a batch has far fewer than 2^32 events");
+            let first = if matches.events.is_empty() {
+                place
+            } else {
+                matches.events.start
+            };
+            matches.events = first..place + 1;
             self.groups.concerned(round.side, &event.key, &mut |group| {
-                matches.entry(group).or_default().push(place);
+                match matches.of_groups.entry(group).or_insert(Some(Vec::new())) {
+                    Some(places) if count / 2 <= self.settings.max_matches => places.push(place),
+                    places => *places = None,
+                }
                 count += 1;
             });
         }
@@ -147,8 +163,10 @@ impl Hub {
         matches: Matches,
         out: &mut Output,
     ) -> Result<(), StoreError> {
-        for (group, places) in matches {
+        for (group, places) in matches.of_groups {
             let wish = self.groups.wish(group);
+            let is_watched = |place: &u32| wish.span.contains(&looked.events[*place as usize].key);
+            let places = places.unwrap_or_else(|| matches.events.clone().filter(is_watched).collect());
             let (filter, previous) = (wish.filter, wish.previous);
             for ((skipped, conflation), members) in self.alike(group, round, looked.events, &places) {
                 let places = &places[skipped..];

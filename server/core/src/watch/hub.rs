@@ -10,6 +10,7 @@ use raftkv_raft::simulation::{mark, planted};
 use super::catching_up::Window;
 use super::feeding::Loading;
 use super::groups::{Groups, Side, Wish};
+use super::large_parts::LargeParts;
 use super::phases::{Phase, Reading, Snapshot, Watch};
 use super::queues::{Connection, Held};
 use super::slots::Slots;
@@ -25,7 +26,8 @@ pub struct HubSettings {
     /// Maximum size of the queued parts of one connection's watches, in bytes. Beyond it the watches wait as
     /// without credit.
     pub max_queued_bytes: u64,
-    /// Budget of the node for the parts that connections share, in bytes.
+    /// Budget of the node for the parts that connections share, in bytes. Parts beyond `max_queued_bytes` have a
+    /// second budget of this size.
     pub max_held_bytes: u64,
     /// Replaces `max_queued_bytes` for these connections while the budget is used up.
     pub small_queue_bytes: u64,
@@ -123,6 +125,7 @@ pub struct Hub {
     /// Number of parts made so far, which is also the number of the newest one.
     pub(super) parts_made: u64,
     pub(super) held: Held,
+    pub(super) large_parts: LargeParts,
     /// Lagging watches that can receive events, by position.
     pub(super) ready: BTreeSet<(Revision, WatchId)>,
     /// Watches that wait for a future revision.

@@ -42,6 +42,7 @@
 //! recent.rs       recent events and previous records in memory
 //! feeding.rs      passes batches and windows to the hub, and reads previous records in steps
 //! queues.rs       limits of the queues of connections, and the order in which their watches continue
+//! large_parts.rs  the budget for parts that exceed a whole queue
 //! places.rs       the limit of watches, shared by clients
 //! resuming.rs     watches that begin before the retained history
 //! ```
@@ -58,6 +59,7 @@ mod feeding;
 mod groups;
 mod hub;
 mod index;
+mod large_parts;
 mod parts;
 mod phases;
 mod places;

@@ -30,6 +30,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "watch_part_without_a_limit",
         "a revision becomes one part, however large it is with its previous records (R133)",
     ),
+    (
+        "large_watch_parts_without_a_budget",
+        "each distinct watch gets its copy of a large revision at once (R133)",
+    ),
 ];
 
 impl<D: Disk, B: Base> Reader<D, B> {

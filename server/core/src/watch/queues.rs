@@ -11,6 +11,7 @@
 use std::collections::BTreeSet;
 
 use super::hub::Hub;
+use super::large_parts::LargePart;
 use super::phases::Phase;
 use super::{ConnectionId, HubSettings, WatchId};
 use crate::client::ClientKey;
@@ -49,6 +50,9 @@ pub(super) struct Connection {
     /// Number of watches that were woken last and have not found the queue full.
     served: usize,
     has_woken_too_many: bool,
+    /// Number of the [large part](super::large_parts) in the queue.
+    large_part: Option<u64>,
+    awaits_large_part: bool,
 }
 
 impl Connection {
@@ -150,6 +154,12 @@ impl Hub {
     pub(super) fn remove_connection(&mut self, connection: ConnectionId) {
         if let Some(mut gone) = self.connections.remove(&connection) {
             self.held.resize(&mut gone, 0, &self.settings);
+            if let Some(part) = gone.large_part {
+                self.large_parts.give_back(part);
+            }
+            if gone.awaits_large_part {
+                self.large_parts.forget(connection);
+            }
         }
     }
 
@@ -163,6 +173,10 @@ impl Hub {
         if let Some(this) = self.connections.get_mut(&connection) {
             self.held
                 .resize(this, this.queued_bytes.saturating_sub(bytes), &self.settings);
+            let is_sent = this.queued_bytes <= self.settings.max_queued_bytes;
+            if let Some(part) = this.large_part.take_if(|_| is_sent) {
+                self.large_parts.give_back(part);
+            }
             if !this.starved.is_empty() {
                 self.waking.insert(connection);
             }
@@ -196,7 +210,7 @@ impl Hub {
     /// Can the queue of a connection take another part?
     pub(super) fn has_space(&self, connection: ConnectionId) -> bool {
         let connection = self.connections.get(&connection);
-        connection.is_some_and(|connection| connection.queued_bytes < self.limit_of(connection))
+        connection.is_some_and(|this| this.queued_bytes < self.limit_of(this) && !this.awaits_large_part)
     }
 
     /// Adds the newest part to the queue of a connection, for one of its watches. Returns whether it fits.
@@ -212,6 +226,21 @@ impl Hub {
         if this.queued_bytes >= self.held.limit_of(this, &self.settings) {
             return false;
         }
+        if size_bytes > self.settings.max_queued_bytes {
+            let large = LargePart {
+                number: part,
+                bytes: size_bytes,
+                client: this.client.clone(),
+            };
+            if !self.large_parts.take(&large, self.settings.max_held_bytes) {
+                if !std::mem::replace(&mut this.awaits_large_part, true) {
+                    self.large_parts.wait(connection, large);
+                }
+                return false;
+            }
+            let former = this.large_part.replace(part);
+            assert!(former.is_none(), "a large part fills the queue");
+        }
         self.held
             .resize(this, this.queued_bytes + size_bytes, &self.settings);
         this.last_part = part;
@@ -220,6 +249,16 @@ impl Hub {
             self.held.last_part = part;
         }
         true
+    }
+
+    /// Lets the connections continue whose large parts have room now.
+    pub(super) fn wake_for_large_parts(&mut self) {
+        for connection in self.large_parts.next_turn(self.settings.max_held_bytes) {
+            if let Some(this) = self.connections.get_mut(&connection) {
+                this.awaits_large_part = false;
+                self.waking.insert(connection);
+            }
+        }
     }
 
     /// Wakes some waiting watches of each connection that has space for them.
@@ -248,7 +287,9 @@ impl Hub {
     }
 
     fn next_to_wake(&self, connection: ConnectionId) -> Vec<(u64, WatchId)> {
-        let is_half_empty = |this: &&Connection| this.queued_bytes < self.limit_of(this).div_ceil(2);
+        let is_half_empty = |this: &&Connection| {
+            this.queued_bytes < self.limit_of(this).div_ceil(2) && !this.awaits_large_part
+        };
         let Some(this) = self.connections.get(&connection).filter(is_half_empty) else {
             return Vec::new();
         };

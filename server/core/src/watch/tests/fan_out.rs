@@ -151,3 +151,49 @@ fn any_number_of_stalled_clients_borrows_only_the_reserve() {
     let held: u64 = world.queued.values().sum();
     assert!(held <= 100 * 2000 + 50_000 / 4, "{held} bytes");
 }
+
+/// Changes so many keys in one revision that its part exceeds a queue.
+fn write_much(world: &mut World) {
+    let change = |number| (format!("k{number}").into(), Some(vec![b'v'; 800].into()));
+    world.apply(&[(0..20).map(change).collect()]);
+}
+
+#[test]
+fn r133_a_large_revision_reaches_distinct_watches_in_turns_within_a_budget() {
+    for shares in [true, false] {
+        let mut world = world();
+        (world.shares, world.hub.settings.max_matches) = (shares, 30);
+        for number in 0..40 {
+            begin(&mut world, number, own_span(number));
+        }
+        write_much(&mut world);
+        for _ in 0..20 {
+            world.read_all();
+            let held: u64 = world.queued.values().sum();
+            assert!(held <= 50_000, "{held} bytes");
+            (0..40).for_each(|number| world.write_out(ConnectionId(number)));
+        }
+        assert!(world.clients.values().all(|client| client.events == 20));
+        assert!(world.hub.parts_made <= 80, "{} parts", world.hub.parts_made);
+    }
+}
+
+#[test]
+fn r133_equal_watches_share_a_large_part_and_a_stalled_client_leaves_room_for_another() {
+    let mut world = world();
+    world.hub.settings.max_held_bytes = 72_000;
+    for number in 0..10 {
+        begin(&mut world, number, own_span(number));
+    }
+    let others = Vec::from_iter((10..50).map(|number| begin(&mut world, number, KeySpan::all())));
+    for id in &others {
+        world.hub.set_client(*id, &ClientKey::User("other".into()));
+    }
+    write_much(&mut world);
+    world.read_all();
+    assert!(others.iter().all(|id| world.clients[id].events == 20));
+    assert_eq!(
+        world.clients.values().filter(|client| client.events > 0).count(),
+        44
+    );
+}
