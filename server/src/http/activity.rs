@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use tokio::sync::Notify;
+
 use super::breaking::Breaking;
 use crate::sync::{AtomicU64, Mutex, MutexGuard};
 use crate::transport::Usage;
@@ -33,6 +35,8 @@ pub(super) struct Activity {
     /// The signal for the endless answer that is being sent.
     client: Mutex<ClientEnd>,
     pub(super) breaking: Breaking,
+    /// Signals that an HTTP/2 connection has lost its slot.
+    pub(super) displaced: Notify,
 }
 
 /// The signal to the body of an endless answer that the client has closed the connection, or at least shut
@@ -99,6 +103,7 @@ impl Activity {
             state: AtomicU64::new(State::default().pack()),
             client: Mutex::default(),
             breaking: Breaking::default(),
+            displaced: Notify::new(),
         }
     }
 
@@ -204,6 +209,11 @@ impl Usage for Activity {
     }
 
     fn returns_at_once(&self) -> bool {
+        self.is_multiplexed()
+    }
+
+    fn ask_to_leave(&self) -> bool {
+        self.displaced.notify_one();
         self.is_multiplexed()
     }
 

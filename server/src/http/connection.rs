@@ -19,6 +19,7 @@ use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::activity::{Activity, ClientEnd};
@@ -44,6 +45,12 @@ use crate::runtime::{Stop, StopGuard, Transfer, when_woken};
 /// with `Connection: close`; a reset would leave its outcome unknown.
 const LAST_REQUEST: Duration = Duration::from_millis(100);
 
+/// Time that a displaced HTTP/2 connection stays after its GOAWAY, so that a call on its way is still served.
+const LAST_CALLS: Duration = Duration::from_millis(250);
+
+/// Number of such connections of a port. They have no file of the budget, so further ones end right after their GOAWAY.
+pub(super) const MOST_LEAVING: usize = 32;
+
 /// The address of a connection's client, if the system knows it.
 #[derive(Clone, Debug)]
 pub(super) struct Client(pub(super) Option<SocketAddr>);
@@ -58,6 +65,8 @@ pub(super) struct Connection {
     /// Signals that the server stops.
     pub(super) stop: Stop,
     pub(super) serving: StopGuard,
+    /// The places of [`MOST_LEAVING`].
+    pub(super) leaving: Arc<Semaphore>,
     /// The rules for a client of the API without TLS; `None`: it is another one.
     pub(super) plain: Option<Arc<EtcdPorts>>,
     /// Time within which an HTTP/2 client has to send something, at least the answer to a ping; `None`: it gets no pings.
@@ -95,10 +104,12 @@ impl Connection {
             // With upgrades, the builder would ignore that a connection is restricted to HTTP/1.
             if !self.http.is_http2_available() {
                 let connection = Box::pin(self.http.serve_connection(stream, service));
-                return serve(connection, &activity, self.serving).await.map(drop);
+                return serve(connection, &activity, self.serving, &self.leaving)
+                    .await
+                    .map(drop);
             }
             let connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
-            let _serving = serve(connection, &activity, self.serving).await?;
+            let _serving = serve(connection, &activity, self.serving, &self.leaving).await?;
             if let Some(socket) = after_upgrade.take() {
                 let _open = OpenRequest::new(&activity);
                 socket.await;
@@ -118,25 +129,39 @@ async fn serve(
     mut connection: Pin<impl DerefMut<Target: GracefulConnection<Error = axum::BoxError>>>,
     activity: &Activity,
     mut serving: StopGuard,
+    leaving: &Semaphore,
 ) -> io::Result<Option<StopGuard>> {
-    let ended = {
-        let stopped = pin!(async {
+    let is_displaced = {
+        let stopped = async {
             serving.begun().await;
             if !activity.is_multiplexed() {
                 tokio::time::sleep(LAST_REQUEST).await;
+            }
+        };
+        let has_to_end = pin!(async {
+            tokio::select! {
+                () = activity.displaced.notified() => true,
+                () = stopped => false,
             }
         });
         tokio::select! {
             // GOAWAY has to precede the end of the streams, which clients then open elsewhere.
             biased;
-            () = when_woken(stopped) => None,
-            ended = connection.as_mut() => Some(ended),
+            is_displaced = when_woken(has_to_end) => Ok(is_displaced),
+            ended = connection.as_mut() => Err(ended),
         }
     };
-    if let Some(ended) = ended {
-        return ended.map(|()| Some(serving)).map_err(io::Error::other);
-    }
+    let is_displaced = match is_displaced {
+        Ok(is_displaced) => is_displaced,
+        Err(ended) => return ended.map(|()| Some(serving)).map_err(io::Error::other),
+    };
     connection.as_mut().graceful_shutdown();
+    if is_displaced {
+        let place = leaving.try_acquire();
+        let time = place.as_ref().map_or(Duration::from_millis(1), |_| LAST_CALLS);
+        let ended = tokio::time::timeout(time, connection.as_mut()).await?;
+        return ended.map(|()| None).map_err(io::Error::other);
+    }
     // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
     let serving = (!activity.is_endless()).then_some(serving);
     connection

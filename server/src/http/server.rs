@@ -11,12 +11,14 @@ use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto;
+use tokio::runtime::Handle;
+use tokio::sync::Semaphore;
 
 use super::activity::Activity;
 use super::api::Api;
 use super::calls::Served;
 use super::cluster::LatestSurvey;
-use super::connection::Connection;
+use super::connection::{Connection, MOST_LEAVING};
 use super::counts::Counts;
 use super::executor::Executor;
 use super::key_total::KeyTotal;
@@ -282,8 +284,9 @@ async fn serve(
     access: Option<Arc<AccessFile>>,
     (stop, end, removal): (Stop, Stop, Stop),
 ) {
-    let mut listening = stop.guard();
+    let (mut listening, leaving) = (stop.guard(), Arc::new(Semaphore::new(MOST_LEAVING)));
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
+    let mut turns = Turns::default();
     loop {
         let (stream, has_tls) = tokio::select! {
             accepted = sockets.accept() => accepted,
@@ -318,6 +321,7 @@ async fn serve(
             client,
             stop: stop.clone(),
             serving: stop.guard(),
+            leaving: leaving.clone(),
             plain: plain.clone(),
             longest_silence: entrance.longest_silence,
         };

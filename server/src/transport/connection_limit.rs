@@ -44,6 +44,11 @@ pub(crate) trait Usage: Debug + Send + Sync {
         false
     }
 
+    /// Asks the connection to tell its client, and to end soon. Returns false if its protocol cannot do that.
+    fn ask_to_leave(&self) -> bool {
+        false
+    }
+
     /// Has the connection been idle for so long that it is closed also below the limit?
     fn is_overdue(&self, _now: Instant) -> bool {
         false
@@ -333,7 +338,8 @@ impl Pool {
     /// Closes a connection, and returns its file.
     fn close(&mut self, number: u64) -> Option<FilePermit> {
         let entry = self.remove(number)?;
-        if let Some(task) = entry.task {
+        let leaves = entry.usage.is_some_and(|usage| usage.ask_to_leave());
+        if let Some(task) = entry.task.filter(|_| !leaves) {
             task.abort();
         }
         entry.file

@@ -1,12 +1,14 @@
 //! The end of calls and connections: stops of nodes, clients that leave, deadlines, pings, and bursts of requests.
 
 use std::io::{Read, Write};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use futures_util::future::join_all;
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Channel, Code};
 use raftkv_harness::{Cluster, Deadline, PATIENCE, agent, block_on, eventually, post};
+use socket2::{Domain, Socket, Type};
 use tokio::net::TcpStream;
 
 use super::{Etcd, message, next};
@@ -72,8 +74,12 @@ fn a_rolling_restart_fails_no_put() {
 
 /// Opens an HTTP/2 connection that sends nothing on its own.
 fn quiet_connection(cluster: &Cluster) -> std::net::TcpStream {
-    let mut client =
-        std::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).expect("the node listens");
+    begin_http2(
+        std::net::TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).expect("the node listens"),
+    )
+}
+
+fn begin_http2(mut client: std::net::TcpStream) -> std::net::TcpStream {
     client.set_read_timeout(Some(PATIENCE)).expect("a socket");
     let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     client.write_all(preface_and_settings).expect("a connection");
@@ -171,6 +177,37 @@ fn a_client_above_the_limit_displaces_no_idle_grpc_client_with_an_equal_share() 
             etcd.put("k", "v").await;
         }
     });
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs a second loopback address")]
+fn a_connection_that_gives_way_to_a_smaller_share_gets_goaway_first() {
+    const GOAWAY: u8 = 7;
+    let cluster = start_nodes_with(1, &["--max-connections", "4"]);
+    let next_frame = |client: &mut std::net::TcpStream| {
+        let mut head = [0; 9];
+        client.read_exact(&mut head).ok()?;
+        client.read_exact(&mut vec![0; head[2].into()]).ok()?;
+        Some(head[3])
+    };
+    let connect = |from: u8| {
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        socket
+            .bind(&SocketAddr::from(([127, 0, 0, from], 0)).into())
+            .unwrap();
+        let to = SocketAddr::from(([127, 0, 0, 1], cluster.node(0).http_port()));
+        socket.connect(&to.into()).unwrap();
+        let mut client = begin_http2(socket.into());
+        assert_eq!(next_frame(&mut client), Some(4), "SETTINGS from {from}");
+        client
+    };
+    // The harness has at most one connection, so the fourth of these addresses displaces the oldest of the first.
+    let mut oldest = connect(2);
+    let _others = [2, 2, 3].map(connect);
+    let _newcomer = connect(4);
+    let frames = Vec::from_iter(std::iter::from_fn(|| next_frame(&mut oldest)));
+    assert!(frames.contains(&GOAWAY), "{frames:?}");
+    assert_eq!(oldest.read(&mut [0]).ok(), Some(0), "the connection has ended");
 }
 
 fn with_held_lock() -> Cluster {
