@@ -139,7 +139,7 @@ impl Writes {
         if core.store.is_within_entry() {
             if survey.deleted_bytes.is_some() {
                 let message =
-                    "the disk is tight, and another large delete is under way; nothing was proposed, retry";
+                    "the disk is tight, and another large change is under way; nothing was proposed, retry";
                 return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
             }
             // The store cannot be read now, so the entry will read its ranges itself.
