@@ -11,6 +11,9 @@ use super::ConnectionId;
 use crate::client::ClientKey;
 use crate::shares::Shares;
 
+/// Up to this many budgets, each client gets one part. So a client that does not read delays only its own watches.
+const BUDGETS_FOR_FIRST_PARTS: u64 = 4;
+
 /// A large part, for the client whose connection has asked for it first.
 #[derive(Clone, Debug)]
 pub(super) struct LargePart {
@@ -35,8 +38,7 @@ impl LargeParts {
             *holders += 1;
             return true;
         }
-        let has_room = self.shares.admits(&part.client, part.bytes, budget)
-            || mutant("large_watch_parts_without_a_budget");
+        let has_room = admits(&self.shares, part, budget) || mutant("large_watch_parts_without_a_budget");
         if has_room {
             self.shares.add(&part.client, part.bytes);
             self.held.insert(part.number, (part.clone(), 1));
@@ -69,13 +71,20 @@ impl LargeParts {
         }
         let (mut promised, mut parts, mut woken) = (self.shares.clone(), BTreeSet::new(), Vec::new());
         self.waiting.retain(|(connection, part)| {
-            let goes_on = parts.contains(&part.number) || promised.try_add(&part.client, part.bytes, budget);
+            let goes_on = parts.contains(&part.number) || admits(&promised, part, budget);
             if goes_on {
-                parts.insert(part.number);
+                if parts.insert(part.number) {
+                    promised.add(&part.client, part.bytes);
+                }
                 woken.push(*connection);
             }
             !goes_on
         });
         woken
     }
+}
+
+fn admits(shares: &Shares<ClientKey>, part: &LargePart, budget: u64) -> bool {
+    shares.admits(&part.client, part.bytes, budget)
+        || (shares.of(&part.client) == 0 && shares.total() < budget.saturating_mul(BUDGETS_FOR_FIRST_PARTS))
 }

@@ -197,3 +197,19 @@ fn r133_equal_watches_share_a_large_part_and_a_stalled_client_leaves_room_for_an
         44
     );
 }
+
+#[test]
+fn r133_each_client_gets_one_large_part_up_to_a_limit_although_others_do_not_read() {
+    let mut world = world();
+    world.hub.settings.max_held_bytes = 20_000;
+    for number in 0..40 {
+        let id = begin(&mut world, number, own_span(number));
+        world
+            .hub
+            .set_client(id, &ClientKey::User(format!("user {}", number / 2).into()));
+    }
+    write_much(&mut world);
+    world.read_all();
+    let served = world.clients.values().filter(|client| client.events > 0).count();
+    assert_eq!(served, 5);
+}
