@@ -4,7 +4,7 @@
 
 mod command;
 mod error;
-mod guard;
+pub(crate) mod guard;
 mod permission;
 mod rate_limit;
 

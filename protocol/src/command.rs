@@ -25,7 +25,7 @@ pub const MAX_IDEMPOTENCY_KEY_BYTES: usize = 255;
 pub const MAX_TTL_MS: u64 = 100 * 365 * 86_400_000;
 
 /// Upper bound of a command's encoded size without its key and value, in bytes.
-const COMMAND_OVERHEAD_BYTES: usize = 48;
+pub(crate) const COMMAND_OVERHEAD_BYTES: usize = 48;
 
 /// Condition under which a write is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -357,11 +357,7 @@ impl CheckedCommand {
 
     /// Puts a guard before the command, instead of the one that it has.
     pub fn set_guard(&mut self, guard: &Guard) {
-        let command = split_guard(&self.encoded).map_or(&self.encoded[..], |(_, command)| command);
-        let mut out = BytesMut::with_capacity(command.len() + COMMAND_OVERHEAD_BYTES);
-        guard.write(&mut out);
-        out.extend_from_slice(command);
-        self.encoded = out.freeze();
+        self.encoded = crate::internal::with_guard(&self.encoded, guard);
         self.cluster_version = self.cluster_version.max(ClusterVersion::V2);
     }
 

@@ -91,14 +91,24 @@ pub enum FrameError {
 /// # Panics
 /// If `body` appends nothing, or 4 GiB or more; no message does.
 pub fn write_frame(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut)) {
+    begin_frame(out, body, &[]);
+}
+
+/// Appends the beginning of a frame whose body ends with `rest`.
+pub(crate) fn begin_frame(out: &mut BytesMut, body: impl FnOnce(&mut BytesMut), rest: &[u8]) {
     let start = out.len();
     out.put_bytes(0, FRAME_HEADER_BYTES);
     body(out);
     let (header, body) = out[start..].split_at_mut(FRAME_HEADER_BYTES);
     assert!(!body.is_empty(), "expected a body of at least one byte");
-    let length = u32::try_from(body.len()).expect("messages are bounded by limits far below 4 GiB");
+    let length =
+        u32::try_from(body.len() + rest.len()).expect("messages are bounded by limits far below 4 GiB");
     header[..4].copy_from_slice(&length.to_le_bytes());
-    header[4..].copy_from_slice(&crc32c::crc32c(body).to_le_bytes());
+    let checksum = match rest {
+        [] => crc32c::crc32c(body),
+        _ => crc32c::crc32c_append(crc32c::crc32c(body), rest),
+    };
+    header[4..].copy_from_slice(&checksum.to_le_bytes());
 }
 
 /// Reserves buffer space for the next read of an incomplete body. The buffer doubles when it grows, so that a

@@ -8,9 +8,10 @@
 
 use std::sync::Arc;
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use crate::command::COMMAND_OVERHEAD_BYTES;
 use crate::wire::append;
 use crate::{CommandError, KeySpan};
 
@@ -55,6 +56,16 @@ impl Guard {
         out.put_u8(MARK);
         append(out, self);
     }
+}
+
+/// An encoded command with `guard` instead of the one that it has.
+#[must_use]
+pub fn with_guard(encoded: &[u8], guard: &Guard) -> Bytes {
+    let command = split_guard(encoded).map_or(encoded, |(_, command)| command);
+    let mut out = BytesMut::with_capacity(command.len() + COMMAND_OVERHEAD_BYTES);
+    guard.write(&mut out);
+    out.extend_from_slice(command);
+    out.freeze()
 }
 
 /// Returns whether an encoded command begins with a guard.

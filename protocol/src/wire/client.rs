@@ -18,6 +18,7 @@ use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use super::{append, expect_end, take};
+use crate::frame::begin_frame;
 use crate::{
     Answer, AuthAnswer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage,
     ErrorCode, Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery,
@@ -488,11 +489,7 @@ impl EncodedWatchPart {
     /// Encodes a part.
     #[must_use]
     pub fn new(part: &WatchPart) -> EncodedWatchPart {
-        EncodedWatchPart(
-            postcard::to_allocvec(part)
-                .expect("plain data always encodes")
-                .into(),
-        )
+        EncodedWatchPart(encode_watch_part(part).into())
     }
 
     /// Number of bytes that the part adds to a response.
@@ -504,6 +501,18 @@ impl EncodedWatchPart {
 
 /// Appends the same frame as [`encode_response`] for a response with this part.
 pub fn encode_watch_response(out: &mut BytesMut, id: RequestId, header: &Header, part: &EncodedWatchPart) {
+    begin_watch_response(out, id, header, &part.0);
+    out.extend_from_slice(&part.0);
+}
+
+/// The bytes of a part, for [`begin_watch_response`].
+#[must_use]
+pub fn encode_watch_part(part: &WatchPart) -> Vec<u8> {
+    postcard::to_allocvec(part).expect("plain data always encodes")
+}
+
+/// Appends a frame without its end, which is the encoded `part`. So all connections can send one copy of that.
+pub fn begin_watch_response(out: &mut BytesMut, id: RequestId, header: &Header, part: &[u8]) {
     // The content of an outcome follows its variant number and ends the header, so the encoded part can be
     // appended.
     let outcome: Outcome<(), (), (), (), ()> = Outcome::Watch(());
@@ -514,10 +523,7 @@ pub fn encode_watch_response(out: &mut BytesMut, id: RequestId, header: &Header,
         revision: header.revision,
         outcome,
     };
-    write_frame(out, |out| {
-        append(out, &header);
-        out.extend_from_slice(&part.0);
-    });
+    begin_frame(out, |out| append(out, &header), part);
 }
 
 fn outcome(response: &Response) -> BorrowedOutcome<'_> {

@@ -41,7 +41,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use raftkv_protocol::{ClusterId, ClusterVersion, Member, NodeName, Revision, SigningKey};
-use raftkv_raft::{Entry, EntryId, EntryKind, Index};
+use raftkv_raft::{Entry, EntryId, Index};
 
 use super::logs::Logs;
 use super::{RecoveryError, SHORTEST_LEAP, StateFiles, apply, flush_now, place, stored};
@@ -423,17 +423,8 @@ impl<B: Base, D: Disk> Replay<'_, B, D> {
         if verdict != Verdict::Decided {
             self.lose_revisions()?;
         }
-        let skipped = (verdict == Verdict::Skipped).then(|| Entry {
-            kind: EntryKind::Noop,
-            payload: Bytes::new(),
-            ..entry.clone()
-        });
-        let before = self.store.revision();
-        let outcome = apply(
-            &mut self.store,
-            skipped.as_ref().unwrap_or(entry),
-            self.target.base,
-        )?;
+        let (before, applied) = (self.store.revision(), self.salvage.replacement(entry, verdict));
+        let outcome = apply(&mut self.store, &applied, self.target.base)?;
         self.applied = entry.id;
         if let Some(events) = self.store.take_events() {
             self.history.push(events);

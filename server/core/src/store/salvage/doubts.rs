@@ -125,8 +125,15 @@ impl Doubts {
         }
     }
 
-    /// Returns whether the command has its true effects on this state, unless the store refuses it.
-    pub(super) fn decides(&self, stamp: &Stamp, command: &Command<'_>, hidden: Hidden<'_>) -> bool {
+    /// Returns whether the command has its true effects on this state, unless the store refuses it. `is_confirmed`: the remaining
+    /// users confirm its guard.
+    pub(super) fn decides(
+        &self,
+        stamp: &Stamp,
+        command: &Command<'_>,
+        is_confirmed: bool,
+        hidden: Hidden<'_>,
+    ) -> bool {
         let mut writes = false;
         tell_writes(command, &mut |_| writes = true);
         let is_revocation = matches!(*inner(command), Command::RevokeLease { .. });
@@ -138,7 +145,8 @@ impl Doubts {
             .get(&stamp.session)
             .is_some_and(|last| stamp.sequence <= *last);
         let is_unknown = |id: &LeaseId| self.has_lost_leases || self.leases.contains(id);
-        let is_admitted = self.users != Users::Unknown && !self.has_lost_hold;
+        let has_rights = self.users == Users::All || (self.users == Users::Some && is_confirmed);
+        let is_admitted = has_rights && !self.has_lost_hold;
         is_admitted
             && !is_retry
             && !command.used_leases().iter().any(is_unknown)

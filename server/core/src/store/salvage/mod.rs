@@ -20,7 +20,8 @@ mod spans;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raftkv_protocol::{Command, KeySpan, Keys, ROOT, Revision, SigningKey};
+use raftkv_protocol::internal::with_guard;
+use raftkv_protocol::{Command, Guard, KeySpan, Keys, ROOT, Revision, SigningKey, split_guard};
 use raftkv_raft::{Entry, EntryKind};
 
 use super::apply::machine::{Store, decoded};
@@ -162,7 +163,8 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
             return Verdict::Skipped;
         }
         let hidden = |key: &[u8]| is_hidden(self.old, &self.copied, key);
-        if !is_unknown && self.doubts.decides(&entry.stamp, &command, &hidden) {
+        let is_confirmed = guard_of(entry).is_none_or(|guard| store.auth().confirm(&guard).is_ok());
+        if !is_unknown && self.doubts.decides(&entry.stamp, &command, is_confirmed, &hidden) {
             return Verdict::Decided;
         }
         self.give_up(store, entry, &command);
@@ -170,6 +172,23 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
             Verdict::Skipped
         } else {
             Verdict::Undecided
+        }
+    }
+
+    /// The entry that is applied for one with this verdict.
+    pub(crate) fn replacement(&self, entry: &Entry, verdict: Verdict) -> Entry {
+        let (kind, payload) = match verdict {
+            Verdict::Skipped => (EntryKind::Noop, Bytes::new()),
+            // The store would refuse a lost user, and the doubtful values would lack its writes.
+            Verdict::Undecided if self.doubts.users != Users::All && guard_of(entry).is_some() => {
+                (entry.kind, with_guard(&entry.payload, &Guard::Node))
+            }
+            Verdict::Decided | Verdict::Undecided => return entry.clone(),
+        };
+        Entry {
+            kind,
+            payload,
+            ..entry.clone()
         }
     }
 
@@ -331,6 +350,10 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
 
 fn command_of(entry: &Entry) -> Option<Command<'_>> {
     (entry.kind == EntryKind::Command).then(|| decoded(entry))
+}
+
+fn guard_of(command: &Entry) -> Option<Guard> {
+    split_guard(&command.payload).expect("the command was decoded").0
 }
 
 /// Returns whether a hole can have the record of a key, and the copy has found no newer one.

@@ -25,6 +25,8 @@ pub(super) struct Node {
     pub(super) keys: BTreeSet<String>,
     pub(super) revision: u64,
     pub(super) has_users: bool,
+    /// The guard of the next entries.
+    pub(super) guard: Guard,
     /// The last entry of each flush.
     flushes: Vec<u64>,
     last: u64,
@@ -54,6 +56,7 @@ impl Node {
             keys: BTreeSet::new(),
             revision: 1,
             has_users: false,
+            guard: Guard::Node,
             flushes: Vec::new(),
             last: 1,
             log_time_us: 0,
@@ -62,7 +65,7 @@ impl Node {
     }
 
     fn push(&mut self, mut command: CheckedCommand) {
-        command.set_guard(&Guard::Node);
+        command.set_guard(&self.guard);
         self.last += 1;
         self.batch.push(Entry {
             id: place(self.last),

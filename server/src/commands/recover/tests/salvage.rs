@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use raftkv_protocol::{AuthCommand, Password, ROOT};
+use raftkv_protocol::{AuthCommand, Guard, Password, ROOT};
 
 use super::damaged::{Found, Node, copy_of, files_in};
 use super::*;
@@ -204,6 +204,33 @@ fn a_damaged_block_of_users_brings_back_no_deleted_one() {
     for kept in [ROOT, "alice", &name(0), &name(119)] {
         assert!(found.users.user(kept).is_some(), "{kept}");
     }
+}
+
+#[test]
+fn the_doubtful_values_have_the_last_write_of_a_lost_user() {
+    let name = |number: u64| format!("user {number:03} {}", text(number, 100));
+    let mut node = Node::new();
+    node.add_users();
+    for number in 0..120 {
+        let (name, password) = (name(number), Password::Never);
+        node.change_users(AuthCommand::AddUser { name, password });
+    }
+    flush_and_cut(&mut node, 0);
+    node.guard = Guard::User {
+        name: name(60).into(),
+        since: 0,
+        token: None,
+        token_since: 0,
+    };
+    node.put("order", "first");
+    node.put("order", "second");
+    let found = salvaged_after(&mut node, "tables/0", &text(60, 100));
+    assert!(
+        found.lists("users: some") && found.lists(r#"key "order""#),
+        "{found:?}"
+    );
+    let doubtful = fs::read_to_string(found.aside.unwrap().join(losses::DOUBTFUL)).unwrap();
+    assert_eq!(doubtful, "{\"key\":\"order\",\"value\":\"second\"}\n");
 }
 
 fn assert_locked(found: &Found) {
