@@ -34,6 +34,12 @@ mod stand_in;
 mod stream;
 pub mod token;
 
+/// Items that only the crates of raftkv use. This module is unstable: any release can change its interface.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::stream::Detached;
+}
+
 pub use addresses::{Addresses, RESOLUTION_TIMEOUT};
 pub use error::{HandshakeError, TlsError};
 pub use etcd_rules::{Checks, EtcdRules, Holders};

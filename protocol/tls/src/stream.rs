@@ -219,6 +219,40 @@ impl Stream {
     }
 }
 
+/// A connection on its way from one runtime to another.
+#[derive(Debug)]
+pub struct Detached {
+    tcp: std::net::TcpStream,
+    session: Option<Box<Mutex<Session>>>,
+    relayed_from: Option<SocketAddr>,
+}
+
+impl Detached {
+    /// Takes a connection from its runtime.
+    ///
+    /// # Errors
+    /// If the runtime cannot release the socket.
+    pub fn of(stream: Stream) -> io::Result<Detached> {
+        Ok(Detached {
+            tcp: stream.tcp.into_std()?,
+            session: stream.session,
+            relayed_from: stream.relayed_from,
+        })
+    }
+
+    /// Gives the connection to the runtime of the caller.
+    ///
+    /// # Errors
+    /// If that cannot register the socket.
+    pub fn attach(self) -> io::Result<Stream> {
+        Ok(Stream {
+            tcp: TcpStream::from_std(self.tcp)?,
+            session: self.session,
+            relayed_from: self.relayed_from,
+        })
+    }
+}
+
 async fn shake_hands(tcp: TcpStream, mut session: Session) -> Result<Stream, HandshakeError> {
     loop {
         if send(&tcp, &mut session)? == Flushed::Part {

@@ -133,8 +133,7 @@ impl Login {
 
     /// Returns whether a change of the users has ended this login, or changed its permissions.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.generation != self.caller.users.generation()
-            && !self.renewed().is_ok_and(|login| login.grants == self.grants)
+        self.is_of_former_users() && !self.renewed().is_ok_and(|login| login.grants == self.grants)
     }
 
     /// Returns whether rules decide about this client, or a starting node may still find some.

@@ -67,16 +67,15 @@ pub(crate) struct Applied {
 }
 
 impl Users {
-    /// Publishes the state of the node, and returns whether its users are new. Only that wakes the subscribers.
-    pub(crate) fn publish(&self, node: &Replica, now: Time) -> bool {
+    /// Publishes the state of the node. Only new users wake the subscribers.
+    pub(crate) fn publish(&self, node: &Replica, now: Time) {
         if let Some(store) = node.store() {
             self.publish_leases(store);
         }
-        let is_new = self.publish_edition(node, now);
+        self.publish_edition(node, now);
         if let Some(store) = node.store() {
             self.key_renewal.publish(store);
         }
-        is_new
     }
 
     fn publish_leases(&self, store: &Store) {
@@ -97,7 +96,7 @@ impl Users {
             .clone()
     }
 
-    fn publish_edition(&self, node: &Replica, now: Time) -> bool {
+    fn publish_edition(&self, node: &Replica, now: Time) {
         if node
             .store()
             .is_some_and(|store| !store.auth().limits().is_empty())
@@ -106,7 +105,7 @@ impl Users {
                 .store(node.log_time_us(now).unwrap_or_default(), Ordering::Release);
         }
         let Some(edition) = self.applied.borrow().edition.after_poll(node, now) else {
-            return false;
+            return;
         };
         log_expired_limits(self.applied().state().limits(), node);
         self.applied.send_if_modified(|applied| {
@@ -119,7 +118,7 @@ impl Users {
                 compiled,
             });
             is_new
-        })
+        });
     }
 
     pub(crate) fn applied(&self) -> Arc<Applied> {

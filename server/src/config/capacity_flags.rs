@@ -13,7 +13,7 @@ const MOST_DEFAULT_THREADS: usize = 16;
 #[command(next_help_heading = "Capacity")]
 #[non_exhaustive]
 pub struct CapacityFlags {
-    /// Number of threads for TLS, HTTP/2 and the encoding of messages, up to 1024. Default: one less than the
+    /// Number of threads that serve the connections of clients, up to 1024. Default: one less than the
     /// available cores, at least 1 and at most 16
     #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::from(1..=1024))]
     pub threads: Option<usize>,

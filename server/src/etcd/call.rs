@@ -22,7 +22,7 @@ use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
 use crate::client::Client;
 use crate::metrics::{MethodName, RequestKind};
-use crate::runtime::{MemoryBudget, Transfer, within};
+use crate::runtime::{MemoryBudget, Transfer, when_woken, within};
 
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -303,7 +303,8 @@ async fn begin_stream<R: Outgoing>(
     let mut responses = responses
         .or_else(move |status| client.clone().end_stream(status))
         .boxed();
-    let mut ended = Box::pin(ending.reached(session.clone()));
+    let reached = ending.reached(session.clone());
+    let mut ended = Box::pin(async move { when_woken(pin!(reached)).await });
     let responses = stream::poll_fn(move |context| {
         // The check comes last, so that it sees each change of the rules that precedes the response.
         let response = responses.poll_next_unpin(context);

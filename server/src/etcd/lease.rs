@@ -53,6 +53,9 @@ pub(super) async fn grant(session: &Session, request: LeaseGrantRequest) -> Resu
 
 /// Refuses the leases of others to a client with the rate 0. Renewals and revocations have no meter that would.
 fn check_rate_0(session: &Session, command: &Command<'_>) -> Result<()> {
+    if !session.is_metered()? {
+        return Ok(());
+    }
     let command = CheckedCommand::new(command, session.limits()).map_err(errors::of_write)?;
     session.count(&Request::Write(command))
 }

@@ -330,6 +330,11 @@ impl Session {
             .map_err(|failure| self.refusal(kind, failure))
     }
 
+    /// Returns whether the cluster has rate limits.
+    pub(super) fn is_metered(&self) -> Result<bool> {
+        Ok(self.present()?.meter().is_some())
+    }
+
     /// Counts a request of a stream as a call of its own.
     pub(super) fn count(&self, request: &Request) -> Result<()> {
         match self.present()?.meter() {

@@ -12,7 +12,7 @@ use crate::etcd::method_names;
 use crate::metrics::{CallCounts, HttpStatistics, Refusals, Sharded};
 
 /// Counters, shared by all clones.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Counts(Arc<Shared>);
 
 #[derive(Debug, Default)]
@@ -29,6 +29,13 @@ struct Shared {
 pub(super) struct Connection(Counts);
 
 impl Counts {
+    pub(super) fn new(refusals: Refusals) -> Counts {
+        Counts(Arc::new(Shared {
+            refusals,
+            ..Shared::default()
+        }))
+    }
+
     /// A connection was opened.
     pub(super) fn connection(&self) -> Connection {
         self.0.connections.fetch_add(1, Ordering::Relaxed);

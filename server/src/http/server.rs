@@ -31,8 +31,9 @@ use crate::access::AccessFile;
 use crate::client::Client;
 use crate::config::{EtcdPorts, Proxies, RequestSettings};
 use crate::permits::Permits;
+use crate::queues::Turns;
 use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
-use crate::transport::{ConnectionLimit, FileBudget, Place, PortTls, Tls, Trust, credentials};
+use crate::transport::{ConnectionLimit, FileBudget, Place, PortTls, Tls, Trust, credentials, socket};
 
 /// Concurrent requests on one HTTP/2 connection. A gRPC client that reaches the limit waits without an error,
 /// and some use a stream for each watch.
@@ -80,6 +81,7 @@ pub(crate) struct HttpServer {
     /// Closed when the drain is complete.
     drained: Mutex<mpsc::Receiver<()>>,
     thread: JoinHandle<()>,
+    runtime: Handle,
 }
 
 /// The steps of the stop. Dropping them stops the server.
@@ -117,12 +119,12 @@ impl HttpServer {
         let api = Arc::new(Api {
             etcd_metrics,
             key_total: etcd_metrics.map(|_| KeyTotal::new(node_handle.clone(), bounds.request_timeout)),
+            counts: Counts::new(node_handle.state().refusals.clone()),
             node_handle,
             limits: settings.requests.limits,
             flags,
             request_timeout: bounds.request_timeout,
             body_timeout: bounds.http_body_timeout,
-            counts: Counts::default(),
             undo_plans: settings.undo_plans,
             survey: Arc::new(LatestSurvey::new(bounds.survey_timeout())),
             tls: settings.tls,
@@ -164,6 +166,7 @@ impl HttpServer {
             drain.finished(DRAIN_TIMEOUT).await;
             drop(draining);
         });
+        let handle = runtime.handle().clone();
         let thread = std::thread::Builder::new()
             .name(threads::NAME.into())
             .spawn(move || runtime.block_on(end.finished(STOP_TIMEOUT)))?;
@@ -171,7 +174,13 @@ impl HttpServer {
             steps,
             drained: Mutex::new(drained),
             thread,
+            runtime: handle,
         })
+    }
+
+    /// The threads, for the tasks of other protocols, and the step of the stop that waits for those.
+    pub(crate) fn threads(&self) -> (Handle, Stop) {
+        (self.runtime.clone(), self.steps.end.clone())
     }
 
     /// Sends the clients of the API to other nodes, and returns when they have left. A gRPC client leaves only
@@ -341,6 +350,7 @@ async fn serve(
         if replaces {
             tokio::task::yield_now().await;
         }
+        turns.count(socket::greeting_time(has_tls)).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! The threads that serve HTTP.
+//! The threads that serve all clients, also those of the native protocol.
 //!
 //! With few cores a single thread is cheapest: no task moves, and no thread wakes another. Otherwise a pool
 //! shares the tasks by work stealing. Each connection is a task, which does TLS and the framing of HTTP/2. Its

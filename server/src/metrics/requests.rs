@@ -145,18 +145,26 @@ impl Requests {
 
 /// The requests that the HTTP threads have refused, which the node never sees. All clones share the counters.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Refusals(Arc<Sharded<BTreeMap<(RequestKind, ErrorCode), u64>>>);
+pub(crate) struct Refusals(Arc<Sharded<RefusalCounts>>);
+
+/// By kind, whether a node has forwarded the request, and code.
+type RefusalCounts = BTreeMap<(RequestKind, bool, ErrorCode), u64>;
 
 impl Refusals {
     pub(crate) fn count(&self, kind: RequestKind, code: ErrorCode) {
-        *self.0.own().entry((kind, code)).or_default() += 1;
+        let hop = Hop::First;
+        self.count_of(Asking { kind, hop }, code);
+    }
+
+    pub(crate) fn count_of(&self, Asking { kind, hop }: Asking, code: ErrorCode) {
+        *self.0.own().entry((kind, hop == Hop::First, code)).or_default() += 1;
     }
 
     /// Adds the refusals to the requests of the node. Like its own ones, they have taken no time.
     pub(crate) fn add_to(&self, requests: &mut Requests) {
-        let hop = Hop::First;
         for shard in self.0.all() {
-            for (&(kind, code), &count) in &*shard {
+            for (&(kind, is_first, code), &count) in &*shard {
+                let hop = if is_first { Hop::First } else { Hop::Last };
                 requests.took[kind as usize][hop as usize].record_instant(count);
                 *requests.failed.entry((kind, sender(hop), code)).or_default() += count;
             }

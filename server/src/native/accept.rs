@@ -3,25 +3,27 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use raftkv_tls::internal::Detached;
 use raftkv_tls::{HandshakeError as TlsFailure, Stream};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::node_calls::NodeCalls;
-use super::{client, peer};
+use super::client::{self, Greeted};
+use super::peer::PeerArrival;
 use crate::access::{Login, Standing};
-use crate::client::Client;
-use crate::queues::{EventQueue, LocalEvents};
-use crate::runtime::{Clients, Inbox, MemoryBudget, WatchRegistry};
+use crate::queues::Turns;
+use crate::runtime::{MemoryBudget, NodeHandle, Stop, when_woken};
 use crate::transport::handshake::{self, HandshakeError, Port, Speaks};
 use crate::transport::{
-    Claim, ConnectionLimit, FileBudget, FilePermit, NodeContext, PeerLinks, Place, SPARED, Trust, Tunnel,
-    Tunnels, Usage, bad_request, credentials, socket,
+    Claim, ConnectionLimit, FileBudget, FilePermit, NodeContext, Place, SPARED, Slot, Trust, Tunnel, Usage,
+    bad_request, credentials, socket,
 };
 
 /// Pause after a failed accept, which mostly means too many open files. An immediate retry would only use CPU
@@ -31,31 +33,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Shared context of all native connections.
 #[derive(Debug)]
 pub(crate) struct ListenerContext {
-    pub(crate) context: Rc<NodeContext>,
-    pub(crate) clients: Rc<Clients>,
-    pub(crate) local_events: Rc<LocalEvents>,
-    pub(crate) event_queue: EventQueue,
-    pub(crate) inbox: Rc<Inbox>,
+    pub(crate) context: Arc<NodeContext>,
+    pub(crate) node: NodeHandle,
     pub(crate) memory: MemoryBudget,
-    pub(crate) peers: Rc<PeerLinks>,
-    pub(crate) watches: Rc<WatchRegistry>,
-}
-
-impl ListenerContext {
-    pub(super) fn node_calls(&self, client: Client, timeout: Duration) -> NodeCalls {
-        let inbox = self.inbox.clone();
-        NodeCalls {
-            inbox,
-            client,
-            timeout,
-        }
-    }
-
-    /// The task that replaces an exposed key of login tokens.
-    pub(crate) fn key_renewal(&self) -> impl Future<Output = ()> + use<> {
-        let node = self.node_calls(Client::default(), self.context.bounds.request_timeout);
-        crate::access::renew_login_key(self.context.users.clone(), node)
-    }
+    /// The way to the node thread, for the connections of peers.
+    pub(crate) peers: mpsc::UnboundedSender<PeerArrival>,
 }
 
 /// A new connection.
@@ -74,15 +56,23 @@ impl Usage for Greeting {
     }
 }
 
-/// Accepts connections until the node's thread ends. Clients share the budget `files` with those of the other
-/// ports.
+/// Accepts connections until the event loop ends. Clients share the budget `files` with those of the other
+/// ports. `last_answers` waits for the connections.
 pub(crate) async fn accept(
     mut listeners: Vec<TcpListener>,
-    tunnels: Arc<Tunnels>,
     files: FileBudget,
-    shared: Rc<ListenerContext>,
+    last_answers: Stop,
+    shared: Arc<ListenerContext>,
 ) {
     let limit = ConnectionLimit::new("native", shared.context.bounds.max_connections, files.clone());
+    let (tunnels, mut end) = (
+        shared.node.state().tunnels.clone(),
+        shared.node.state().end.guard(),
+    );
+    let (mut turns, greeting_time) = (
+        Turns::default(),
+        socket::greeting_time(shared.context.tls.is_some()),
+    );
     loop {
         // The listeners take turns, so that a busy one does not starve the others.
         if !listeners.is_empty() {
@@ -96,6 +86,7 @@ pub(crate) async fn accept(
             accepted = accepted => accepted.map(|(stream, from)| Arrival::Socket(stream, from)),
             // The permit is for the other end of the socket pair.
             tunnel = tunnels.next() => Ok(Arrival::Tunnel(tunnel, files.take_over())),
+            () = end.begun() => return,
         };
         let arrival = match accepted {
             Ok(arrival) => arrival,
@@ -113,26 +104,46 @@ pub(crate) async fn accept(
         let Some(slot) = limit.take(from.map(|from| from.ip()), Arc::new(Greeting(now)), now) else {
             continue;
         };
-        let (place, replaces, shared) = (slot.place().clone(), slot.replaces, shared.clone());
-        let task = tokio::task::spawn_local(async move {
-            let ended = match arrival {
-                Arrival::Socket(stream, _) => serve(stream, slot.place(), &shared).await,
-                Arrival::Tunnel(tunnel, _file) => serve_tunnel(tunnel, from, slot.place(), &shared).await,
+        let (place, replaces) = (slot.place().clone(), slot.replaces);
+        let (shared, last_answers) = (shared.clone(), last_answers.clone());
+        let task = tokio::spawn(async move {
+            // The handshake is boxed, so that the state of a connection is small and lies close together.
+            let (greeted, _file) = match arrival {
+                Arrival::Socket(stream, _) => (Box::pin(greet(stream, slot, &shared)).await, None),
+                Arrival::Tunnel(tunnel, file) => (
+                    Box::pin(greet_tunnel(tunnel, from, slot, &shared)).await,
+                    Some(file),
+                ),
             };
-            if let Err(error) = ended {
-                tracing::debug!(from = from.map(tracing::field::display), %error, "connection closed");
-            }
+            note_end(
+                from,
+                match greeted {
+                    Ok(Some(client)) => {
+                        let _waited_for = last_answers.guard();
+                        client::serve(client, &shared).await
+                    }
+                    other => other.map(drop),
+                },
+            );
         });
         place.served_by(task.abort_handle());
         if replaces {
             tokio::task::yield_now().await;
         }
+        turns.count(greeting_time).await;
     }
 }
 
-async fn serve(tcp: TcpStream, place: &Place, shared: &Rc<ListenerContext>) -> io::Result<()> {
+pub(super) fn note_end(from: Option<SocketAddr>, ended: io::Result<()>) {
+    if let Err(error) = ended {
+        tracing::debug!(from = from.map(tracing::field::display), %error, "connection closed");
+    }
+}
+
+/// Shakes hands. Returns `None` for a peer, which it passes to the node thread.
+async fn greet(tcp: TcpStream, slot: Slot, shared: &ListenerContext) -> io::Result<Option<Greeted>> {
     socket::configure(&tcp)?;
-    let context = &shared.context;
+    let (context, place) = (&shared.context, slot.place());
     let deadline = Instant::now() + context.bounds.handshake_timeout;
     let trust = Trust::begin(context.tls.as_ref());
     let client_trust = Trust::begin(context.ports.only_for_clients());
@@ -147,13 +158,18 @@ async fn serve(tcp: TcpStream, place: &Place, shared: &Rc<ListenerContext>) -> i
         presented.as_deref(),
         from,
     );
-    let node = shared.node_calls(Client::default(), context.bounds.request_timeout);
+    let (node, had_cluster) = (
+        shared.node.with_timeout(context.bounds.request_timeout),
+        context.cluster().is_some(),
+    );
     let admits = |login: &Login| is_admitted(place, login);
     let receiving = handshake::receive((&stream, Port::Native), context, admits, &credentials, &node);
     let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
         Ok(greeted) => greeted,
-        Err(error) if handshake::is_http(&error) => return redirect_http(&stream, context).await,
+        Err(error) if handshake::is_http(&error) => {
+            return redirect_http(&stream, context).await.map(|()| None);
+        }
         Err(error) => return Err(handshake::invalid(error)),
     };
     match speaks {
@@ -173,41 +189,65 @@ async fn serve(tcp: TcpStream, place: &Place, shared: &Rc<ListenerContext>) -> i
         Speaks::Forwarder => Some(Standing::Node),
         Speaks::Peer(_) => Some(Standing::Peer),
     };
-    let node = context
-        .tls
-        .as_ref()
-        .zip(needed)
-        .and_then(|(tls, needed)| Some((tls, tls.subject(&stream)?, needed)));
-    let demoted = async {
-        match node {
-            Some((tls, subject, needed)) => tls.demoted(&subject, needed).await,
-            None => std::future::pending().await,
-        }
-    };
-    let served = async {
-        match speaks {
-            Speaks::Client(login) => client::serve(stream, incoming, Some(login), shared).await,
-            Speaks::Forwarder => client::serve(stream, incoming, None, shared).await,
-            Speaks::Peer(node) => peer::serve(stream, incoming, node, shared).await,
-        }
-    };
-    tokio::select! {
-        ended = served => ended,
-        error = trust_lost => Err(error),
-        error = client_trust_lost => Err(error),
-        () = demoted => Err(io::Error::other("the certificate no longer identifies a node")),
+    let node = (context.tls.clone().zip(needed))
+        .and_then(|(tls, needed)| Some((tls.subject(&stream)?, tls, needed)));
+    let distrust = async move {
+        let demoted = async {
+            match node {
+                Some((subject, tls, needed)) => tls.demoted(&subject, needed).await,
+                None => std::future::pending().await,
+            }
+        };
+        let reasons = pin!(async {
+            tokio::select! {
+                error = trust_lost => error,
+                error = client_trust_lost => error,
+                () = demoted => io::Error::other("the certificate no longer identifies a node"),
+            }
+        });
+        when_woken(reasons).await
     }
+    .boxed();
+    let login = match speaks {
+        Speaks::Client(login) => Some(login),
+        Speaks::Forwarder => None,
+        Speaks::Peer(node) => {
+            let arrival = PeerArrival {
+                stream: Detached::of(stream)?,
+                incoming,
+                node,
+                distrust,
+                slot,
+            };
+            let sent = shared.peers.send(arrival);
+            return sent
+                .map(|()| None)
+                .map_err(|_| io::Error::other("the node has stopped"));
+        }
+    };
+    Ok(Some(Greeted {
+        stream,
+        incoming,
+        login,
+        had_cluster,
+        distrust,
+        slot,
+    }))
 }
 
-/// Serves a client of the HTTP port. That port ends the connection if the client's certificate is revoked.
-async fn serve_tunnel(
+/// Greets a client of the HTTP port. That port ends the connection if the client's certificate is revoked.
+async fn greet_tunnel(
     tunnel: Tunnel,
     from: Option<SocketAddr>,
-    place: &Place,
-    shared: &Rc<ListenerContext>,
-) -> io::Result<()> {
+    slot: Slot,
+    shared: &ListenerContext,
+) -> io::Result<Option<Greeted>> {
+    let place = slot.place();
     let (context, stream) = (&shared.context, Stream::relayed(tunnel.socket, from)?);
-    let node = shared.node_calls(Client::default(), context.bounds.request_timeout);
+    let (node, had_cluster) = (
+        shared.node.with_timeout(context.bounds.request_timeout),
+        context.cluster().is_some(),
+    );
     let admits = |login: &Login| is_admitted(&tunnel.place, login) && is_admitted(place, login);
     let receiving = handshake::receive((&stream, Port::Http), context, admits, &tunnel.caller, &node);
     let received = tokio::time::timeout(context.bounds.handshake_timeout, receiving).await;
@@ -216,7 +256,14 @@ async fn serve_tunnel(
         unreachable!("the handshake admits only clients at the HTTP port");
     };
     place.stay_in_use();
-    client::serve(stream, incoming, Some(login), shared).await
+    Ok(Some(Greeted {
+        stream,
+        incoming,
+        login: Some(login),
+        had_cluster,
+        distrust: std::future::pending().boxed(),
+        slot,
+    }))
 }
 
 fn is_admitted(place: &Place, login: &Login) -> bool {

@@ -2,17 +2,57 @@
 
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerMessage};
 use raftkv_tls::Stream;
+use raftkv_tls::internal::Detached;
+use tokio::sync::mpsc;
 
-use super::ListenerContext;
+use super::accept::note_end;
 use crate::access::Standing;
 use crate::internal::Input;
+use crate::queues::LocalEvents;
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::{self, Read};
-use crate::transport::{Tls, inquire, receiver};
+use crate::transport::{NodeContext, PeerLinks, Slot, Tls, inquire, receiver};
+
+/// The parts of the node thread that the connections of peers use.
+#[derive(Debug)]
+pub(crate) struct PeerContext {
+    pub(crate) context: Arc<NodeContext>,
+    pub(crate) local_events: Rc<LocalEvents>,
+    pub(crate) peers: Rc<PeerLinks>,
+}
+
+/// A connection after its handshake, on its way to the node thread. There no client can delay its messages.
+pub(crate) struct PeerArrival {
+    pub(super) stream: Detached,
+    pub(super) incoming: Incoming,
+    pub(super) node: NodeId,
+    /// Ends when the certificate of the peer no longer counts.
+    pub(super) distrust: BoxFuture<'static, io::Error>,
+    pub(super) slot: Slot,
+}
+
+/// Serves each connection in a task of the node thread.
+pub(crate) async fn serve_peers(mut arrivals: mpsc::UnboundedReceiver<PeerArrival>, shared: Rc<PeerContext>) {
+    while let Some(arrival) = arrivals.recv().await {
+        let shared = shared.clone();
+        tokio::task::spawn_local(async move {
+            let (_slot, stream) = (arrival.slot, arrival.stream.attach());
+            let from = stream.as_ref().ok().and_then(Stream::peer_address);
+            let ended = tokio::select! {
+                biased;
+                error = arrival.distrust => Err(error),
+                ended = async { serve(stream?, arrival.incoming, arrival.node, &shared).await } => ended,
+            };
+            note_end(from, ended);
+        });
+    }
+}
 
 /// Serves a connection until the peer closes it or violates the protocol. An event reports a connection that
 /// the peer's process has ended, but not one that this node closed because of a violation. The
@@ -21,12 +61,7 @@ use crate::transport::{Tls, inquire, receiver};
 /// The handshake contains the peer's identity, but the event needs its address. It is known from the
 /// membership, or from the introduction that a node without a cluster sends first. Without a known address no
 /// event is sent.
-pub(super) async fn serve(
-    stream: Stream,
-    mut incoming: Incoming,
-    peer: NodeId,
-    shared: &Rc<ListenerContext>,
-) -> io::Result<()> {
+async fn serve(stream: Stream, mut incoming: Incoming, peer: NodeId, shared: &PeerContext) -> io::Result<()> {
     if let Some(tls) = shared.context.tls.as_ref().filter(|tls| tls.checks_nodes()) {
         serve_candidate(&stream, &mut incoming, tls, shared).await?;
     }
@@ -58,7 +93,7 @@ async fn serve_candidate(
     stream: &Stream,
     incoming: &mut Incoming,
     tls: &Tls,
-    shared: &ListenerContext,
+    shared: &PeerContext,
 ) -> io::Result<()> {
     let subject = tls.subject(stream).ok_or(io::ErrorKind::PermissionDenied)?;
     loop {
@@ -87,7 +122,7 @@ async fn serve_candidate(
 async fn read_messages(
     stream: &Stream,
     mut incoming: Incoming,
-    shared: &ListenerContext,
+    shared: &PeerContext,
     is_intended: &mut bool,
 ) -> io::Result<()> {
     loop {

@@ -4,8 +4,6 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use bytes::BytesMut;
-use raftkv_protocol::RequestId;
 use raftkv_raft::WriteNumber;
 use tokio::sync::oneshot;
 
@@ -17,7 +15,6 @@ use crate::metrics::Statistics;
 use crate::replica::{Warning, WarningKind};
 use crate::store::{StoreError, StoreNumber};
 use crate::sync::{Mutex, Notify};
-use crate::watch::ConnectionId;
 
 /// Message from another thread to the event loop.
 pub(crate) enum LoopEvent {
@@ -54,11 +51,6 @@ pub(crate) enum LoopEvent {
     QuarantineFailed(SmallFileError),
     /// The path leads to another directory: the node stops at once, without further answers.
     DirectoryLost(DataDirectoryError),
-    /// Parts of watches for a connection.
-    Watch {
-        connection: ConnectionId,
-        bundle: Bundle,
-    },
     /// A required thread has panicked: the node stops at once, without further answers.
     Panicked {
         /// Name of the thread.
@@ -66,17 +58,6 @@ pub(crate) enum LoopEvent {
     },
     /// Request for a graceful shutdown.
     Stop,
-}
-
-/// Output of the watch thread for one connection.
-#[derive(Debug, Default)]
-pub(crate) struct Bundle {
-    /// Encoded frames.
-    pub(crate) bytes: BytesMut,
-    /// Accounted size of the frames, which is returned to the hub when they are sent.
-    pub(crate) charged: u64,
-    /// Watches that end with these frames.
-    pub(crate) ended: Vec<RequestId>,
 }
 
 /// Kinds of work of the store's threads.

@@ -3,6 +3,7 @@
 //! ```text
 //! event_queue.rs   events and failures from other threads
 //! local_events.rs  events from tasks of the node thread, such as connections
+//! turns.rs         bursts of tasks, in portions
 //! clock.rs         time of the event loop
 //! ```
 
@@ -10,8 +11,10 @@ mod clock;
 mod event_queue;
 mod local_events;
 mod top_question;
+mod turns;
 
 pub(crate) use clock::{Clock, WallClock};
-pub(crate) use event_queue::{Bundle, EventQueue, LoopEvent, Work};
+pub(crate) use event_queue::{EventQueue, LoopEvent, Work};
 pub(crate) use local_events::LocalEvents;
 pub(crate) use top_question::TopQuestion;
+pub(crate) use turns::Turns;

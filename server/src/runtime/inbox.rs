@@ -175,7 +175,7 @@ impl Inbox {
 
     /// Queues an error for a request that never reaches the node. The loop sends it with the next batch,
     /// because only the loop knows the current header.
-    pub(crate) fn refuse(&self, asking: Asking, failure: Failure, origin: Origin) {
+    fn refuse(&self, asking: Asking, failure: Failure, origin: Origin) {
         let refusal = Refusal {
             asking,
             failure,
@@ -231,6 +231,7 @@ mod tests {
 
     use super::*;
     use crate::queues::EventQueue;
+    use crate::runtime::Recipient;
 
     fn write(value: &[u8]) -> Asked {
         let put = Command::Put {
@@ -251,7 +252,12 @@ mod tests {
     fn requests_that_hold_too_many_bytes_are_refused_until_some_are_answered() {
         let local_events = Rc::new(LocalEvents::beside(&EventQueue::default()));
         let inbox = Inbox::new(local_events.clone(), Clock::start(), (100, 2500), Arc::default());
-        let ask = || inbox.ask(write(&[0; 1000]), Origin::Call(oneshot::channel().0));
+        let ask = || {
+            inbox.ask(
+                write(&[0; 1000]),
+                Origin::Call(Recipient::Caller(oneshot::channel().0)),
+            )
+        };
         (0..3).for_each(|_| ask());
         let refusals = inbox.take_refusals();
         assert_eq!(refusals.len(), 1);
@@ -283,7 +289,7 @@ mod tests {
                     client,
                     ..write(b"")
                 };
-                inbox.ask(asked, Origin::Call(oneshot::channel().0));
+                inbox.ask(asked, Origin::Call(Recipient::Caller(oneshot::channel().0)));
                 inbox.take_refusals().is_empty()
             };
             let flood = |user| (0..500).filter(|_| admits(user, write(b"v").request)).count();

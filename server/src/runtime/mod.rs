@@ -1,16 +1,15 @@
 //! The event loop of a node, and the way of a request to it and back.
 //!
 //! ```text
-//! other threads (HTTP) --> node_handle.rs --+
-//!                                           +--> inbox.rs --> node_loop.rs --> effects
-//! native connections -----------------------+                      |
-//!                   reply_batch.rs, client_outbox.rs <-- answers --+
+//! connections --> node_handle.rs --> request_queue.rs --> inbox.rs --> node_loop.rs --> effects
+//!      ^                                                                   |
+//!      +----------------------- reply_batch.rs <---------- answers --------+
 //! ```
 //! Each batch of the loop takes all queued events, lets the node process them, executes the effects, and
-//! writes once per connection. This folder makes no decisions about keys, terms or revisions, and does not
+//! passes on all answers at once. This folder makes no decisions about keys, terms or revisions, and does not
 //! know how listeners read requests.
 //!
-//! **A new protocol** is a folder beside `http/` and `native/`. Like `http/` it translates its calls into the
+//! **A new protocol** is a folder beside `http/` and `native/`. Like those it translates its calls into the
 //! requests of `raftkv_protocol`, and passes them to [`NodeHandle::call`] and [`NodeHandle::watch`]. Its tasks
 //! run on the HTTP threads, because [`ReplyBatch`] returns all answers to one runtime.
 //!
@@ -22,9 +21,7 @@
 //! pending.rs         pending requests, and the receivers of their answers
 //! node_loop.rs       the event loop; watches, reports and samples of the load are in its folder
 //! reply_batch.rs     answers to other threads, one wakeup per batch
-//! client_outbox.rs   answers to a native connection; clients.rs has the open connections
-//! watch_registry.rs  watches of native connections
-//! watch_set.rs       watches of other threads
+//! watch_set.rs       the watches of a connection
 //! memory.rs          budget for requests and responses in flight
 //! futures.rs         cheaper boxes, timers and signals for the path of each request
 //! stop.rs            signal and pending work of a graceful stop
@@ -33,8 +30,6 @@
 //! ```
 
 mod bodies;
-mod client_outbox;
-mod clients;
 mod futures;
 mod inbox;
 mod log_event;
@@ -49,14 +44,11 @@ mod request_queue;
 mod scratch;
 mod slow_log;
 mod stop;
-mod watch_registry;
 mod watch_set;
 
 pub(crate) use bodies::discard;
-pub(crate) use client_outbox::ClientOutbox;
-pub(crate) use clients::Clients;
 pub(crate) use futures::{boxed, when_woken, within};
-pub(crate) use inbox::{Asked, Inbox};
+pub(crate) use inbox::Inbox;
 pub(crate) use log_event::LogEventWriter;
 pub(crate) use memory::{
     Crowded, MemoryBudget, Reservation, STREAM_WINDOW_BYTES, Transfer, UNCOUNTED_BYTES, WAITING_BYTES,
@@ -65,11 +57,9 @@ pub(crate) use memory::{
 pub(crate) use node_handle::{NodeHandle, stopping};
 pub(crate) use node_loop::{NodeLoop, Parts};
 pub(crate) use node_state::{Absence, Leaving};
-pub(crate) use pending::Origin;
-pub(crate) use reply_batch::{ReplyBatch, ReplyBatches, reply_batch};
+pub(crate) use reply_batch::{AnswerQueue, Recipient, ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;
 pub(crate) use scratch::Scratch;
 pub(crate) use slow_log::SlowLog;
 pub(crate) use stop::{Stop, StopGuard};
-pub(crate) use watch_registry::WatchRegistry;
 pub(crate) use watch_set::WatchSet;

@@ -11,14 +11,17 @@ use raftkv_protocol::{
 use tokio::sync::oneshot;
 
 use super::node_state::NodeState;
+use super::pending::Origin;
+use super::reply_batch::Recipient;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck, Meter, NodeAccess};
 use crate::client::{Client, ClientKey};
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
+use crate::replica::Hop;
 use crate::watch::ConnectionId;
-use crate::workers::{Sink, WatchKey, WatchSender};
+use crate::workers::{Delivery, Sink, WatchKey, WatchSender};
 
 /// A request from another thread.
 #[derive(Debug)]
@@ -28,13 +31,14 @@ pub(crate) struct Call {
     pub(super) guard: Option<Guard>,
     pub(super) further_keys: Option<Box<[Bytes]>>,
     pub(super) client: Client,
+    pub(super) hop: Hop,
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
-    pub(crate) answer: CallAnswer,
+    pub(crate) answer: Origin,
 }
 
 impl Call {
-    pub(super) fn new(request: impl Into<Admitted>, timeout: Duration, answer: CallAnswer) -> Call {
+    pub(super) fn new(request: impl Into<Admitted>, timeout: Duration, answer: Origin) -> Call {
         let Admitted {
             request,
             check,
@@ -47,28 +51,9 @@ impl Call {
             guard,
             further_keys,
             client: Client::default(),
+            hop: Hop::First,
             timeout,
             answer,
-        }
-    }
-}
-
-/// Receiver of the answers of a call.
-#[derive(Debug)]
-pub(crate) enum CallAnswer {
-    /// Receives a single answer.
-    Call(oneshot::Sender<Response>),
-    /// Receives the parts of a watch.
-    Watch(Watcher),
-}
-
-impl CallAnswer {
-    /// Sends the answer by `batch`, or directly for watches. The receiver may be gone.
-    #[cfg(test)]
-    pub(crate) fn send_by(self, batch: &mut super::reply_batch::ReplyBatch, response: Response) {
-        match self {
-            CallAnswer::Call(caller) => batch.put(caller, response),
-            CallAnswer::Watch(watcher) => watcher.answer(response),
         }
     }
 }
@@ -86,7 +71,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     /// Sends the only answer of a watch that does not begin. The receiver may be gone.
     pub(super) fn answer(self, response: Response) {
-        self.sink.fail(self.key.request, response);
+        self.sink.send(Delivery::failure(self.key.request, response));
     }
 }
 
@@ -96,7 +81,7 @@ pub(crate) struct NodeHandle {
     calls: RequestQueue,
     /// Event queue of the node, for messages that are not requests.
     event_queue: EventQueue,
-    /// Number of watches begun so far.
+    /// Number of the sets of watches so far.
     watches: Arc<AtomicU64>,
     state: Arc<NodeState>,
     /// The sender of all requests of this handle.
@@ -175,8 +160,12 @@ impl NodeHandle {
             _ => false,
         };
         let put = |request| {
-            self.put(Call::new(request, timeout, CallAnswer::Call(answer)))
-                .map_err(refusal)
+            self.put(Call::new(
+                request,
+                timeout,
+                Origin::Call(Recipient::Caller(answer)),
+            ))
+            .map_err(refusal)
         };
         let put = match &self.meter {
             None => put(request),
@@ -194,6 +183,24 @@ impl NodeHandle {
                 }
             })
         }
+    }
+
+    /// Sends a request of a connection that has many under way, and has counted it for the rate limits itself.
+    ///
+    /// # Errors
+    /// `Overloaded` when the queue is full, `NotServing` when the node has stopped.
+    pub(crate) fn submit(
+        &self,
+        (client, hop): (Client, Hop),
+        request: Admitted,
+        timeout: Duration,
+        recipient: Recipient,
+    ) -> Result<(), Failure> {
+        let call = Call::new(request, timeout, Origin::Call(recipient));
+        self.calls
+            .put(Call { client, hop, ..call })
+            .map(drop)
+            .map_err(refusal)
     }
 
     /// Requests the status for a probe. Unlike that of a client, it does not wait for the replay of the log.
@@ -221,20 +228,21 @@ impl NodeHandle {
         received.map_err(|_| stopping())
     }
 
-    /// Takes a sample of the load of the cluster, for an administrator with this guard.
+    /// Takes a sample of the load of the cluster, for an administrator with this guard. Without one it is that of this
+    /// node, for another node.
     ///
     /// # Errors
     /// As for [`NodeHandle::statistics`].
     pub(crate) async fn top(
         &self,
         by: Grouping,
-        guard: Guard,
+        guard: impl Into<Option<Guard>>,
         timeout: Duration,
     ) -> Result<(Header, Top), Failure> {
         if !self.is_open() {
             return Err(stopping());
         }
-        let top = tokio::time::timeout(timeout, self.event_queue.top(by, Some(guard))).await;
+        let top = tokio::time::timeout(timeout, self.event_queue.top(by, guard.into())).await;
         top.map_err(|_| {
             let message = format!("timed out after {timeout:?} while counting calls; use another node");
             Failure::new(ErrorCode::Overloaded, message)
@@ -252,18 +260,14 @@ impl NodeHandle {
 
     /// Creates an empty set of watches.
     pub(crate) fn watch_set(&self) -> WatchSet {
-        WatchSet::new(self.clone(), self.name_connection())
-    }
-
-    /// Ids of native connections count up from 1, these count down from the maximum.
-    fn name_connection(&self) -> ConnectionId {
-        ConnectionId(u64::MAX - self.watches.fetch_add(1, Ordering::Relaxed))
+        let connection = ConnectionId(self.watches.fetch_add(1, Ordering::Relaxed));
+        WatchSet::new(self.clone(), connection)
     }
 
     /// Requests a watch. The result provides access to the watch thread once the watch has begun.
     pub(super) fn begin_watch(
         &self,
-        request: WatchRequest,
+        request: Admitted,
         timeout: Duration,
         key: WatchKey,
         sink: Sink,
@@ -275,7 +279,7 @@ impl NodeHandle {
             sink,
             watch_sender,
         };
-        let call = Call::new(Request::Watch(request), timeout, CallAnswer::Watch(watcher));
+        let call = Call::new(request, timeout, Origin::Watch(watcher));
         if let Some(meter) = &self.meter {
             meter.count(&call.request)?;
         }
@@ -366,7 +370,11 @@ mod tests {
         block_on(async {
             let (node_handle, _taken) = node_handle();
             for _ in 0..MAX_WAITING {
-                let call = Call::new(Request::Status, TIMEOUT, CallAnswer::Call(oneshot::channel().0));
+                let call = Call::new(
+                    Request::Status,
+                    TIMEOUT,
+                    Origin::Call(Recipient::Caller(oneshot::channel().0)),
+                );
                 node_handle.calls.put(call).expect("there is room");
             }
             let failure = node_handle

@@ -1,8 +1,8 @@
 //! The event loop of the node: collects events, lets the node process them, and executes the resulting
 //! effects.
 //!
-//! Connection tasks run before the loop, because the runtime schedules tasks in order and the first of them
-//! wakes the loop. So one batch contains the requests of all readable sockets.
+//! The tasks of the peers run before the loop, because the runtime schedules tasks in order and the first of them
+//! wakes the loop. So one batch contains the messages of all readable sockets.
 
 mod repairing;
 mod repairs;
@@ -14,6 +14,7 @@ mod watches;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -23,17 +24,14 @@ use raftkv_raft::Time;
 use tokio::time::{Instant, Sleep};
 
 use self::reports::Reports;
-use super::client_outbox::{ClientOutbox, Listing};
-use super::clients::Clients;
 use super::inbox::Inbox;
 use super::log_event::LogEventWriter;
 use super::memory::MemoryBudget;
 use super::node_handle;
 use super::node_state::NodeState;
-use super::pending::{Origin, Waiting};
+use super::pending::Waiting;
 use super::reply_batch::ReplyBatch;
 use super::slow_log::SlowLog;
-use super::watch_registry::WatchRegistry;
 use crate::data_directory::{origin, quarantine, stop};
 use crate::error::ServerError;
 use crate::internal::{Handled, Input, Output, Replica};
@@ -42,10 +40,13 @@ use crate::metrics::{EventCounts, Requests, WorkStatistics};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent, WallClock, Work};
 use crate::replica::Token;
 use crate::transport::{Forward, ForwardLinks, NodeContext, PeerLinks, Probes};
-use crate::workers::{LogWorkers, SnapshotWorkers, StoreWorkers, WatchKey};
+use crate::workers::{LogWorkers, SnapshotWorkers, StoreWorkers, WatchSender};
 
 /// Time without new requests after which a stopping node ends.
 const FAREWELL: Duration = Duration::from_millis(150);
+
+/// Interval between attempts to connect to the voters ahead of a write.
+const PREPARATION_INTERVAL: Duration = Duration::from_secs(2);
 
 /// State of the event loop.
 pub(crate) struct NodeLoop {
@@ -55,10 +56,10 @@ pub(crate) struct NodeLoop {
     event_queue: EventQueue,
     local_events: Rc<LocalEvents>,
     inbox: Rc<Inbox>,
-    context: Rc<NodeContext>,
-    clients: Rc<Clients>,
+    context: Arc<NodeContext>,
     peers: Rc<PeerLinks>,
     forwards: ForwardLinks,
+    next_preparation: Time,
     probes: Probes,
     /// Answers to callers on other threads.
     answers: ReplyBatch,
@@ -71,7 +72,7 @@ pub(crate) struct NodeLoop {
     slow_log: SlowLog,
     memory: MemoryBudget,
     alarm: Alarm,
-    watches: Rc<WatchRegistry>,
+    watches: WatchSender,
     watch_thread: JoinHandle<()>,
     /// Earliest time of the next warning about the limit of watches.
     next_watch_warning: Time,
@@ -89,7 +90,6 @@ pub(crate) struct NodeLoop {
     loop_events: Vec<LoopEvent>,
     inputs: Vec<Input>,
     outputs: Vec<Output>,
-    to_flush: Vec<Rc<ClientOutbox>>,
 }
 
 /// Components of a [`NodeLoop`].
@@ -99,8 +99,7 @@ pub(crate) struct Parts {
     pub(crate) event_queue: EventQueue,
     pub(crate) local_events: Rc<LocalEvents>,
     pub(crate) inbox: Rc<Inbox>,
-    pub(crate) context: Rc<NodeContext>,
-    pub(crate) clients: Rc<Clients>,
+    pub(crate) context: Arc<NodeContext>,
     pub(crate) peers: Rc<PeerLinks>,
     pub(crate) forwards: ForwardLinks,
     pub(crate) answers: ReplyBatch,
@@ -112,7 +111,7 @@ pub(crate) struct Parts {
     pub(crate) log_events: LogEventWriter,
     pub(crate) slow_log: SlowLog,
     pub(crate) memory: MemoryBudget,
-    pub(crate) watches: Rc<WatchRegistry>,
+    pub(crate) watches: WatchSender,
     pub(crate) watch_thread: JoinHandle<()>,
 }
 
@@ -126,9 +125,9 @@ impl NodeLoop {
             local_events: parts.local_events,
             inbox: parts.inbox,
             context: parts.context,
-            clients: parts.clients,
             peers: parts.peers,
             forwards: parts.forwards,
+            next_preparation: Time(0),
             probes: Probes::default(),
             answers: parts.answers,
             state: parts.state,
@@ -154,7 +153,6 @@ impl NodeLoop {
             loop_events: Vec::new(),
             inputs: Vec::new(),
             outputs: Vec::new(),
-            to_flush: Vec::new(),
         }
     }
 
@@ -178,19 +176,18 @@ impl NodeLoop {
             }
             self.batch(shutdown_timeout)?;
             // The next step of a large delete can be ready at once, so the loop would serve no socket until its end.
-            let is_within_entry = self
+            if self
                 .node
                 .store()
-                .is_some_and(crate::store::Store::is_within_entry);
-            if self.reports.take_users_changed() || is_within_entry {
-                // Connections whose rights have ended stop their watches before the next batch.
+                .is_some_and(crate::store::Store::is_within_entry)
+            {
                 tokio::task::yield_now().await;
             }
         }
         self.refuse_unhandled();
         self.snapshots.stop();
         self.store.stop();
-        self.watches.watch_sender().stop();
+        self.watches.stop();
         // A panic was reported by the thread's guard.
         let _ = self.watch_thread.join();
         self.log.stop()
@@ -235,21 +232,31 @@ impl NodeLoop {
         self.answer_refusals(now);
         self.peers.flush();
         self.bulk.flush();
+        self.prepare_forwards(now);
         self.forwards.flush();
-        self.flush_answers();
+        self.answers.flush();
         Ok(())
+    }
+
+    /// Connects to each member that can become the leader, so that no write waits for a handshake.
+    fn prepare_forwards(&mut self, now: Time) {
+        if now < self.next_preparation
+            || self.node.leader_term(now).is_none()
+            || self.shutdown_until.is_some()
+        {
+            return;
+        }
+        self.next_preparation = now.after(PREPARATION_INTERVAL);
+        for member in self.context.other_members() {
+            if member.voter {
+                self.forwards.prepare(member.address, member.identity);
+            }
+        }
     }
 
     /// Passes an input to the node at once, before the queued ones of this batch.
     fn handle(&mut self, input: Input) -> Handled {
         self.node.handle(self.clock.now(), input)
-    }
-
-    fn flush_answers(&mut self) {
-        self.answers.flush();
-        for outbox in self.to_flush.drain(..) {
-            outbox.flush();
-        }
     }
 
     fn read_loop_events(&mut self, shutdown_timeout: Duration) -> Result<(), ServerError> {
@@ -287,12 +294,6 @@ impl NodeLoop {
                 LoopEvent::Switched(store) => self.switched(store)?,
                 LoopEvent::QuarantineFailed(error) => return Err(error.into()),
                 LoopEvent::DirectoryLost(error) => return Err(error.into()),
-                LoopEvent::Watch { connection, bundle } => {
-                    let outbox = self.watches.deliver(connection, bundle);
-                    if let Some(outbox) = outbox.filter(|outbox| outbox.list() == Listing::New) {
-                        self.to_flush.push(outbox);
-                    }
-                }
                 LoopEvent::Panicked { part } => return Err(ServerError::Panicked { part }),
                 LoopEvent::Stop if self.shutdown_until.is_none() => {
                     tracing::info!("stopping: new requests are refused, pending ones are answered");
@@ -321,7 +322,7 @@ impl NodeLoop {
             }
             Output::Answer { token, response } => self.answer(token, response),
             Output::BeginWatch(begin) => self.begin_watch(*begin)?,
-            Output::EndWatches(failure) => self.watches.watch_sender().end_all(failure),
+            Output::EndWatches(failure) => self.watches.end_all(failure),
             Output::Forward {
                 token,
                 to,
@@ -433,34 +434,13 @@ impl NodeLoop {
                 self.state.users.load.answered(&call, times, &response.outcome);
                 self.slow_log.answered(&call, times, &response.outcome);
                 if let Some((origin, response)) = self.inbox.follow_up(token, origin, response) {
-                    self.deliver(origin, response);
+                    origin.send_by(&mut self.answers, response);
                 }
             }
             None => tracing::error!(
                 ?token,
                 "a request was answered twice; this is a defect of the server"
             ),
-        }
-    }
-
-    fn deliver(&mut self, origin: Origin, response: Response) {
-        match origin {
-            Origin::Native { outbox, request } => {
-                if outbox.answer(request, response) == Listing::New {
-                    self.to_flush.push(outbox);
-                }
-            }
-            Origin::NativeWatch { outbox, request } => {
-                self.watches.ended(WatchKey {
-                    connection: outbox.connection(),
-                    request,
-                });
-                self.deliver(Origin::Native { outbox, request }, response);
-            }
-            Origin::Local(caller) => drop(caller.send(response)),
-            Origin::Call(caller) => self.answers.put(caller, response),
-            // The receiver may be gone; then the answer is dropped.
-            Origin::Watch(watcher) => watcher.answer(response),
         }
     }
 
@@ -474,7 +454,9 @@ impl NodeLoop {
             let code = refusal.failure.code;
             self.requests.record(refusal.asking, Some(code), Duration::ZERO);
             let outcome = Err(refusal.failure);
-            self.deliver(refusal.origin, Response { header, outcome });
+            refusal
+                .origin
+                .send_by(&mut self.answers, Response { header, outcome });
         }
     }
 
@@ -491,7 +473,7 @@ impl NodeLoop {
             }
         }
         self.answer_refusals(self.clock.now());
-        self.flush_answers();
+        self.answers.flush();
     }
 
     fn header(&self, now: Time) -> Header {
@@ -509,8 +491,7 @@ impl NodeLoop {
         let Some(until) = self.shutdown_until else {
             return false;
         };
-        let is_idle =
-            self.inbox.pending().is_empty() && self.watches.is_empty() && self.clients.are_answers_sent();
+        let is_idle = self.inbox.pending().is_empty() && self.watches.watching() == 0;
         let is_done = is_idle && !self.node.is_handing_over() && !self.is_farewell();
         is_done || self.clock.now() >= until
     }
@@ -520,7 +501,8 @@ impl NodeLoop {
     /// writes among them unknown.
     fn is_farewell(&self) -> bool {
         let quiet_at = self.last_request.after(FAREWELL);
-        self.has_others() && self.clients.count() > 0 && self.clock.now() < quiet_at
+        let has_clients = self.state.native_clients.load(Ordering::Relaxed) > 0;
+        self.has_others() && has_clients && self.clock.now() < quiet_at
     }
 
     /// Does the cluster have other nodes?
@@ -529,7 +511,7 @@ impl NodeLoop {
         raft.is_some_and(|raft| raft.configuration().members().len() > 1)
     }
 
-    /// Time of the next check whether the last answers were sent.
+    /// Time of the next check whether the shutdown is complete.
     fn soon(&self) -> Time {
         self.clock.now().after(Duration::from_millis(5))
     }

@@ -1,11 +1,11 @@
 //! Facts about the node that other threads read or wait for without a request.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raftkv_protocol::{ClusterVersion, Header, MemberId, Revision};
+use raftkv_protocol::{ClusterVersion, Header, MemberId, NodeId, Revision};
 use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -13,6 +13,8 @@ use tokio::time::Instant;
 use super::Stop;
 use crate::access::Users;
 use crate::internal::Restart;
+use crate::membership::FIRST_EPOCH;
+use crate::metrics::Refusals;
 use crate::store::Store;
 use crate::transport::Tunnels;
 
@@ -56,6 +58,11 @@ pub(crate) struct NodeState {
     leader: watch::Sender<Leader>,
     pub(crate) users: Arc<Users>,
     pub(crate) tunnels: Arc<Tunnels>,
+    pub(crate) refusals: Refusals,
+    /// Number of the connections of native clients, and of the nodes that have forwarded a request.
+    pub(crate) native_clients: AtomicUsize,
+    term: AtomicU64,
+    revision: AtomicU64,
     oldest_revision: AtomicU64,
     compacted: AtomicU64,
     cluster_version: AtomicU8,
@@ -68,6 +75,8 @@ pub(crate) struct NodeState {
     /// Whether a removal ends the process. It is set before the event loop starts.
     pub(crate) ends_when_removed: AtomicBool,
     pub(crate) leaving: Leaving,
+    /// Begins when the event loop has ended.
+    pub(crate) end: Stop,
 }
 
 /// The reason for which the node must start again, shared by its clones.
@@ -119,6 +128,22 @@ impl NodeState {
             };
             std::mem::replace(leader, new) != new
         })
+    }
+
+    pub(super) fn publish_position(&self, term: Term, revision: Revision) {
+        self.term.store(term.0, Ordering::Release);
+        self.revision.store(revision.0, Ordering::Release);
+    }
+
+    /// The header for a native refusal. That protocol names the cluster, the node and the epoch in its handshake.
+    pub(crate) fn header(&self) -> Header {
+        Header {
+            term: self.term.load(Ordering::Acquire),
+            revision: Revision(self.revision.load(Ordering::Acquire)),
+            cluster: None,
+            node: NodeId(0),
+            epoch: FIRST_EPOCH,
+        }
     }
 
     pub(super) fn publish_member_id(&self, id: MemberId) {

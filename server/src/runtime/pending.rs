@@ -1,38 +1,31 @@
 //! Pending requests and the receivers of their answers, by token.
 
-use std::rc::Rc;
-
-use raftkv_protocol::{Guard, RequestId, Response};
+use raftkv_protocol::{Guard, Response};
 use raftkv_raft::Time;
-use tokio::sync::oneshot;
 
-use super::client_outbox::ClientOutbox;
+use super::node_handle::Watcher;
+use super::reply_batch::{Recipient, ReplyBatch};
 use crate::load::Traced;
 use crate::metrics::Asking;
 use crate::replica::Token;
 use crate::rights::Need;
 
-use super::node_handle::Watcher;
-
-/// Receiver of an answer.
+/// Receiver of the answers of a request.
 #[derive(Debug)]
 pub(crate) enum Origin {
-    /// A request of a native connection.
-    Native {
-        outbox: Rc<ClientOutbox>,
-        request: RequestId,
-    },
-    /// A watch request of a native connection.
-    NativeWatch {
-        outbox: Rc<ClientOutbox>,
-        request: RequestId,
-    },
-    /// A call from another thread.
-    Call(oneshot::Sender<Response>),
-    /// A call from a task of the node thread.
-    Local(oneshot::Sender<Response>),
-    /// A watch of another thread; receives all parts or an error.
+    Call(Recipient),
+    /// It receives all parts of a watch, or an error.
     Watch(Watcher),
+}
+
+impl Origin {
+    /// Sends the only answer. The receiver may be gone.
+    pub(crate) fn send_by(self, batch: &mut ReplyBatch, response: Response) {
+        match self {
+            Origin::Call(recipient) => batch.put(recipient, response),
+            Origin::Watch(watcher) => watcher.answer(response),
+        }
+    }
 }
 
 /// A pending request.
@@ -109,9 +102,8 @@ impl Pending {
             .filter(|entry| entry.generation == token.0 >> SLOT_BITS)
             .and_then(|entry| entry.waiting.as_ref());
         match waiting.map(|waiting| &waiting.origin) {
-            Some(Origin::Native { outbox, .. } | Origin::NativeWatch { outbox, .. }) => outbox.client(),
+            Some(Origin::Call(Recipient::Queue(queue, _))) => queue.client.clone(),
             Some(Origin::Call(_) | Origin::Watch(_)) => "a client of the HTTP API".to_owned(),
-            Some(Origin::Local(_)) => "a native client".to_owned(),
             None => "a disconnected client".to_owned(),
         }
     }
@@ -147,7 +139,7 @@ mod tests {
 
     fn call() -> Waiting {
         Waiting {
-            origin: Origin::Call(oneshot::channel().0),
+            origin: Origin::Call(Recipient::Caller(tokio::sync::oneshot::channel().0)),
             asking: Asking {
                 kind: RequestKind::Get,
                 hop: Hop::First,

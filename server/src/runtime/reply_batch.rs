@@ -4,10 +4,40 @@
 //! answers of its batch. That task passes them to the callers, which wait in its own runtime. Waking those
 //! needs no system call, except for idle threads of a pool that take over some of them.
 
-use raftkv_protocol::Response;
+use std::sync::Arc;
+
+use raftkv_protocol::{RequestId, Response};
 use tokio::sync::{mpsc, oneshot};
 
-type Answers = Vec<(oneshot::Sender<Response>, Response)>;
+type Answers = Vec<(Recipient, Response)>;
+
+/// The receiver of one answer.
+#[derive(Debug)]
+pub(crate) enum Recipient {
+    /// A future that waits for it.
+    Caller(oneshot::Sender<Response>),
+    /// A connection that takes the answers of all its requests from one queue.
+    Queue(Arc<AnswerQueue>, RequestId),
+}
+
+/// The queue of such a connection. It closes when no request is left that can get an answer.
+#[derive(Debug)]
+pub(crate) struct AnswerQueue {
+    /// The limit of the connection's requests bounds it.
+    pub(crate) answers: mpsc::UnboundedSender<(RequestId, Response)>,
+    /// Description of the client, for log lines.
+    pub(crate) client: String,
+}
+
+impl Recipient {
+    /// The receiver may be gone; then the answer is dropped.
+    pub(crate) fn send(self, response: Response) {
+        match self {
+            Recipient::Caller(caller) => drop(caller.send(response)),
+            Recipient::Queue(queue, request) => drop(queue.answers.send((request, response))),
+        }
+    }
+}
 
 /// Sending side, on the node thread.
 #[derive(Debug)]
@@ -35,8 +65,8 @@ pub(crate) fn reply_batch() -> (ReplyBatch, ReplyBatches) {
 
 impl ReplyBatch {
     /// Adds an answer to the batch, which [`ReplyBatch::flush`] sends.
-    pub(crate) fn put(&mut self, caller: oneshot::Sender<Response>, response: Response) {
-        self.batch.push((caller, response));
+    pub(crate) fn put(&mut self, recipient: Recipient, response: Response) {
+        self.batch.push((recipient, response));
     }
 
     /// Sends the batch.
@@ -54,9 +84,8 @@ impl ReplyBatches {
     /// Passes answers to their callers until the node thread has ended. Runs on the callers' thread.
     pub(crate) async fn pass_on(mut self) {
         while let Some(batch) = self.batches.recv().await {
-            for (caller, response) in batch {
-                // The caller may be gone; then the answer is dropped.
-                let _ = caller.send(response);
+            for (recipient, response) in batch {
+                recipient.send(response);
             }
         }
     }

@@ -8,15 +8,15 @@
 use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 
-use raftkv_protocol::{Lane, Request, Sender};
+use raftkv_protocol::{Lane, Request, Response, Sender};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::inbox::{Asked, Inbox};
-use super::node_handle::{Call, CallAnswer};
+use super::node_handle::{Call, stopping};
 use super::node_state::NodeState;
 use super::pending::Origin;
+use super::reply_batch::Recipient;
 use crate::access::Admitted;
-use crate::replica::Hop;
 use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard, Notify};
 
@@ -182,8 +182,7 @@ impl Calls {
         loop {
             self.take(&mut taken).await;
             if inbox.is_closed() {
-                // The requests are dropped untaken, so their callers learn that nothing happened.
-                return;
+                return self.refuse(taken);
             }
             self.note_taken(taken.len());
             for call in taken.drain(..) {
@@ -195,14 +194,20 @@ impl Calls {
                         further_keys: call.further_keys,
                     },
                     client: call.client,
-                    hop: Hop::First,
+                    hop: call.hop,
                     timeout: call.timeout,
                 };
-                let origin = match call.answer {
-                    CallAnswer::Call(answer) => Origin::Call(answer),
-                    CallAnswer::Watch(watcher) => Origin::Watch(watcher),
-                };
-                inbox.ask(asked, origin);
+                inbox.ask(asked, call.answer);
+            }
+        }
+    }
+
+    /// Tells the callers that nothing has happened. A future learns that from [`RequestQueue::was_taken`].
+    fn refuse(&self, untaken: Vec<Call>) {
+        for call in untaken {
+            if let Origin::Call(recipient @ Recipient::Queue(..)) = call.answer {
+                let (header, outcome) = (self.state.header(), Err(stopping()));
+                recipient.send(Response { header, outcome });
             }
         }
     }
@@ -215,7 +220,7 @@ impl Drop for Calls {
             waiting.is_closed = true;
             std::mem::take(&mut waiting.calls)
         };
-        drop(calls);
+        self.refuse(calls);
     }
 }
 
@@ -236,7 +241,7 @@ mod tests {
         Call::new(
             Request::RaiseClusterVersion,
             Duration::from_secs(1),
-            CallAnswer::Call(answer),
+            Origin::Call(Recipient::Caller(answer)),
         )
     }
 

@@ -1,14 +1,15 @@
-//! The watches of one client on another thread. Their parts arrive in one queue, in the order in which the watch
+//! The watches of one connection. Their parts arrive in one queue, in the order in which the watch
 //! thread has made them, and share one limit of memory.
 
 use std::future::poll_fn;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use raftkv_protocol::{Failure, RequestId, WatchControl, WatchRequest};
+use raftkv_protocol::{Failure, Request, RequestId, WatchControl, WatchRequest};
 use tokio::sync::{mpsc, oneshot};
 
 use super::NodeHandle;
+use crate::access::Admitted;
 use crate::watch::ConnectionId;
 use crate::workers::{Delivery, Received, Sink, UNLIMITED_CREDIT, WatchKey, WatchSender};
 
@@ -26,7 +27,7 @@ pub(crate) struct WatchSet {
     connection: ConnectionId,
     last_request: RequestId,
     /// Sender for further watches; `None`: none are added, so the queue closes when the node stops.
-    sink: Option<mpsc::UnboundedSender<Delivery>>,
+    sink: Option<Sink>,
     deliveries: mpsc::UnboundedReceiver<Delivery>,
     /// The last part, and the watches that have yet to receive it.
     repeated: Option<(Received, std::vec::IntoIter<RequestId>)>,
@@ -43,7 +44,7 @@ impl WatchSet {
             node,
             connection,
             last_request: RequestId(0),
-            sink: Some(sink),
+            sink: Some(Sink(sink)),
             deliveries,
             repeated: None,
             watch_sender: None,
@@ -55,9 +56,14 @@ impl WatchSet {
     /// Begins the only watch of this set, with the credit of its request.
     pub(super) fn with_only(mut self, request: WatchRequest, timeout: Duration) -> Result<WatchSet, Failure> {
         let id = self.name();
-        self.begin(id, request, timeout)?;
-        self.sink = None;
+        self.begin(id, Request::Watch(request).into(), timeout)?;
+        self.close();
         Ok(self)
+    }
+
+    /// Takes no further watches. The queue then ends with the last one.
+    pub(crate) fn close(&mut self) {
+        self.sink = None;
     }
 
     /// Returns the id for another watch. It is higher than all earlier ones.
@@ -77,7 +83,7 @@ impl WatchSet {
         timeout: Duration,
     ) -> Result<(), Failure> {
         request.credit_bytes = UNLIMITED_CREDIT;
-        self.begin(id, request, timeout)
+        self.begin(id, Request::Watch(request).into(), timeout)
     }
 
     /// Allows the newest watch `bytes` more bytes of keys and values.
@@ -129,7 +135,9 @@ impl WatchSet {
             self.repeated.take_if(|(_, others)| others.len() == 0);
             return Poll::Ready(Some(Delivery::single(first)));
         }
-        let delivery = match ready!(self.deliveries.poll_recv(context)) {
+        // A part counts until its receiver asks for the next one, because a stalled socket holds it.
+        self.report_received();
+        Poll::Ready(match ready!(self.deliveries.poll_recv(context)) {
             Some(Delivery::Part {
                 first,
                 others,
@@ -140,9 +148,7 @@ impl WatchSet {
                 Some(Delivery::single(first))
             }
             other => other,
-        };
-        self.report_received();
-        Poll::Ready(delivery)
+        })
     }
 
     fn report_received(&mut self) {
@@ -156,8 +162,17 @@ impl WatchSet {
         }
     }
 
-    fn begin(&mut self, id: RequestId, request: WatchRequest, timeout: Duration) -> Result<(), Failure> {
-        let sink = Sink::Set(self.sink());
+    /// Begins a watch with the credit of its request.
+    ///
+    /// # Errors
+    /// As for [`NodeHandle::call`].
+    pub(crate) fn begin(
+        &mut self,
+        id: RequestId,
+        request: Admitted,
+        timeout: Duration,
+    ) -> Result<(), Failure> {
+        let sink = self.sink();
         let promise = self.node.begin_watch(request, timeout, self.key(id), sink)?;
         if self.watch_sender().is_none() {
             self.promised.push(promise);
@@ -165,14 +180,15 @@ impl WatchSet {
         Ok(())
     }
 
-    fn control(&mut self, request: RequestId, control: WatchControl) {
+    /// Passes on a message about a watch. It has no effect before the first part of that watch has arrived.
+    pub(crate) fn control(&mut self, request: RequestId, control: WatchControl) {
         let key = self.key(request);
         if let Some(sender) = self.watch_sender() {
             sender.control(key, control);
         }
     }
 
-    fn sink(&self) -> mpsc::UnboundedSender<Delivery> {
+    fn sink(&self) -> Sink {
         self.sink.clone().expect("the set is open for further watches")
     }
 

@@ -1,14 +1,16 @@
-//! The node thread: a single-threaded runtime with the listener, all native connections and the event loop.
+//! The node thread: a single-threaded runtime with the event loop and the connections of the peers.
 
 use std::net::TcpListener as StdListener;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::{Header, Revision};
 use raftkv_raft::Time;
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::{LocalSet, spawn_local};
 
 use super::storage::{Storage, full_path};
@@ -17,12 +19,12 @@ use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
 use crate::internal::{Input, Replica, ReplicaSettings, Restart, Start};
 use crate::life::{RealDirectory, Recheck};
-use crate::native::{self, ListenerContext};
+use crate::native::{self, ListenerContext, PeerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
 use crate::replica::WarningKind;
 use crate::runtime::{
-    Calls, Clients, Inbox, Leaving, LogEventWriter, MemoryBudget, NodeLoop, Parts, ReplyBatch, SlowLog,
-    WatchRegistry,
+    Calls, Inbox, Leaving, LogEventWriter, MemoryBudget, NodeHandle, NodeLoop, Parts, ReplyBatch, SlowLog,
+    Stop,
 };
 use crate::transport::{Dialer, FileBudget, ForwardLinks, LOOK_INTERVAL, NodeContext, PeerLinks};
 use crate::workers::{
@@ -47,6 +49,9 @@ pub(super) struct NodeSetup {
     /// Budget of open files for clients' connections.
     pub(super) files: FileBudget,
     pub(super) memory: MemoryBudget,
+    /// The threads that serve the clients, and the step of the stop that waits for their connections.
+    pub(super) client_threads: (Handle, Stop),
+    pub(super) node_handle: NodeHandle,
     pub(super) calls: Calls,
     pub(super) answers: ReplyBatch,
     pub(super) event_queue: EventQueue,
@@ -58,7 +63,9 @@ pub(super) fn spawn(
     ended: oneshot::Sender<()>,
 ) -> Result<JoinHandle<Result<(), ServerError>>, ServerError> {
     let run = move || {
+        let end = setup.calls.state.end.clone();
         let outcome = run(setup);
+        end.begin();
         drop(ended);
         outcome
     };
@@ -99,11 +106,14 @@ async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
             work,
         )?);
     }
+    let watches = parts.watches.clone();
     let mut node_loop = NodeLoop::new(parts);
     if let Some(damage) = damage {
         node_loop.repair_or_fail(damage)?;
     }
     let outcome = node_loop.run(shutdown_timeout).await;
+    // Also after a failure, because the connections wait for the ends of their watches.
+    watches.stop();
     if outcome.is_ok() {
         disk.note_graceful_stop();
         if let Err(error) = disk.advance_file_times() {
@@ -118,7 +128,7 @@ async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
 /// Makes the node, and starts its worker threads and the tasks that bring it requests.
 fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
     let (settings, mut storage, event_queue) = (setup.settings, setup.storage, setup.event_queue);
-    let (clock, context) = (Clock::start(), Rc::new(setup.context));
+    let (clock, context) = (Clock::start(), Arc::new(setup.context));
     let local_events = Rc::new(LocalEvents::beside(&event_queue));
     context.set_former_members(storage.former_members());
     let mut log_events = LogEventWriter::new(full_path(storage.disk.path()));
@@ -138,8 +148,13 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
         revision: Revision(1),
         epoch: context.epoch(),
     };
-    let (watch_sender, watch_thread) =
-        watch_worker::start(storage.store.clone(), header, clock, &event_queue)?;
+    let (watch_sender, watch_thread) = watch_worker::start(
+        storage.store.clone(),
+        header,
+        clock,
+        &event_queue,
+        &setup.client_threads.0,
+    )?;
     let (bounds, dialer) = (context.bounds, Rc::new(Dialer::new(context.clone())));
     let links = || PeerLinks::new(dialer.clone(), local_events.clone(), bounds.max_peer_unsent_bytes);
     let pending = (bounds.max_pending_requests, bounds.max_pending_bytes);
@@ -156,9 +171,8 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
         )?,
         store: StoreWorkers::start(storage.store, CurrentBase::default(), &event_queue)?,
         watch_thread,
-        watches: Rc::new(WatchRegistry::new(watch_sender, bounds)),
+        watches: watch_sender,
         inbox: Rc::new(inbox),
-        clients: Rc::new(Clients::default()),
         peers: Rc::new(links()),
         // Snapshots have separate connections, so that they delay no other messages.
         bulk: Rc::new(links()),
@@ -172,7 +186,13 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
         event_queue,
         context,
     };
-    spawn_tasks(&parts, setup.listeners, setup.files, setup.calls)?;
+    spawn_local(setup.calls.pass_to(parts.inbox.clone()));
+    spawn_tasks(
+        &parts,
+        (setup.listeners, setup.files),
+        setup.node_handle,
+        setup.client_threads,
+    )?;
     Ok(parts)
 }
 
@@ -216,38 +236,39 @@ fn start_log(
     Ok(log)
 }
 
-/// Spawns the tasks that accept native connections, take the calls of other threads, and tend the logins.
+/// Spawns the tasks that accept native connections and tend the logins.
 fn spawn_tasks(
     parts: &Parts,
-    listeners: Vec<StdListener>,
-    files: FileBudget,
-    calls: Calls,
+    (listeners, files): (Vec<StdListener>, FileBudget),
+    node: NodeHandle,
+    (client_threads, last_answers): (Handle, Stop),
 ) -> Result<(), ServerError> {
     let register = |listener: StdListener| {
+        let _inside = client_threads.enter();
         listener.set_nonblocking(true)?;
         TcpListener::from_std(listener)
     };
     let listeners = listeners.into_iter().map(register).collect::<Result<_, _>>();
     let listeners = listeners.map_err(ServerError::Threads)?;
-    let shared = Rc::new(ListenerContext {
-        context: parts.context.clone(),
-        clients: parts.clients.clone(),
+    let (context, (peers, arrivals)) = (parts.context.clone(), mpsc::unbounded_channel());
+    let of_peers = PeerContext {
+        context: context.clone(),
         local_events: parts.local_events.clone(),
-        event_queue: parts.event_queue.clone(),
-        inbox: parts.inbox.clone(),
-        memory: parts.memory.clone(),
         peers: parts.peers.clone(),
-        watches: parts.watches.clone(),
+    };
+    spawn_local(native::serve_peers(arrivals, Rc::new(of_peers)));
+    let shared = ListenerContext {
+        context: context.clone(),
+        node: node.clone(),
+        memory: parts.memory.clone(),
+        peers,
+    };
+    client_threads.spawn(native::accept(listeners, files, last_answers, Arc::new(shared)));
+    spawn_local(crate::transport::survey_login_expiry(context.clone()));
+    spawn_local(async move {
+        let node = node.with_timeout(context.bounds.request_timeout);
+        crate::access::renew_login_key(context.users.clone(), node).await;
     });
-    spawn_local(shared.key_renewal());
-    spawn_local(native::accept(
-        listeners,
-        parts.state.tunnels.clone(),
-        files,
-        shared,
-    ));
-    spawn_local(crate::transport::survey_login_expiry(parts.context.clone()));
-    spawn_local(calls.pass_to(parts.inbox.clone()));
     Ok(())
 }
 

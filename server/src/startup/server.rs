@@ -50,7 +50,7 @@ pub struct ServerHandle {
 #[derive(Debug)]
 struct Threads {
     node: JoinHandle<Result<(), ServerError>>,
-    http: Option<HttpServer>,
+    http: HttpServer,
 }
 
 impl Server {
@@ -126,9 +126,8 @@ impl Server {
             tls: tls.clone(),
             access: access.clone(),
         };
-        let http_server =
-            (!ports.is_empty()).then(|| HttpServer::start(ports, http_settings, node_handle, batches));
-        let http_server = http_server.transpose().map_err(ServerError::Threads)?;
+        let http_server = HttpServer::start(ports, http_settings, node_handle.clone(), batches);
+        let http_server = http_server.map_err(ServerError::Threads)?;
         let (own_identity, ends_when_removed) = (identity.identity, settings.ends_when_removed);
         let (end, ended) = oneshot::channel();
         let setup = NodeSetup {
@@ -138,6 +137,8 @@ impl Server {
             listeners: listeners.native,
             files,
             memory,
+            client_threads: http_server.threads(),
+            node_handle,
             calls,
             answers,
             event_queue: event_queue.clone(),
@@ -185,7 +186,7 @@ impl ServerHandle {
     /// # Errors
     /// When the server had failed, or fails while it stops.
     pub fn stop(mut self) -> Result<(), ServerError> {
-        if let Some(Threads { http: Some(http), .. }) = &self.threads {
+        if let Some(Threads { http, .. }) = &self.threads {
             http.drain();
         }
         self.event_queue.send(LoopEvent::Stop);
@@ -205,9 +206,7 @@ impl ServerHandle {
             return Ok(());
         };
         let outcome = threads.node.join().unwrap_or(Err(ServerError::NodeThread));
-        if let Some(http) = threads.http {
-            http.stop();
-        }
+        threads.http.stop();
         outcome
     }
 }

@@ -280,9 +280,14 @@ impl Place {
         self.change(|entry| entry.usage = None);
     }
 
-    /// The connection is that of another node, and never gives way.
+    /// The connection is that of another node, and never gives way. It leaves the regular slots to clients, unless half of the
+    /// reserve is in use.
     pub(crate) fn belong_to_node(&self) {
-        self.change(|entry| (entry.owner, entry.usage) = (None, None));
+        let has_room = self.limit.table().reserve.entries.len() < RESERVED / 2;
+        self.change(|entry| {
+            (entry.owner, entry.usage) = (None, None);
+            entry.file.take_if(|_| has_room);
+        });
     }
 
     fn change(&self, change: impl FnOnce(&mut Entry)) {

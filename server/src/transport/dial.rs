@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::{Address, ConnectionContext, Foreign, FrameError, NodeId, RejectionCode, Speaker};
@@ -26,7 +27,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Opens connections on behalf of one node.
 #[derive(Debug)]
 pub(crate) struct Dialer {
-    context: Rc<NodeContext>,
+    context: Arc<NodeContext>,
     names: Names,
     last_refusal: RefCell<Option<Instant>>,
     /// Counters that all connections to peers share.
@@ -50,7 +51,7 @@ pub(super) struct Dialled {
 }
 
 impl Dialer {
-    pub(crate) fn new(context: Rc<NodeContext>) -> Dialer {
+    pub(crate) fn new(context: Arc<NodeContext>) -> Dialer {
         Dialer {
             context,
             names: Names::new(),

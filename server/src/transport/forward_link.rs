@@ -72,6 +72,16 @@ impl ForwardLinks {
         }
     }
 
+    /// Makes one attempt to connect to a node, unless there is a connection.
+    pub(crate) fn prepare(&self, to: Address, node: NodeId) {
+        let link = self.link((to, Some(node)));
+        let state = &mut *link.state.borrow_mut();
+        if state.stream.is_none() {
+            state.is_wanted = true;
+            link.wanted.notify_one();
+        }
+    }
+
     pub(crate) fn flush(&self) {
         for link in self.listed.borrow_mut().drain(..) {
             link.flush();
@@ -111,6 +121,8 @@ struct ForwardLink {
 struct State {
     /// Requests received while there was no connection.
     waiting: Vec<Forward>,
+    /// Whether to connect although no request waits.
+    is_wanted: bool,
     unsent: BytesMut,
     /// Requests handed to the connection and not answered yet.
     unanswered: BTreeMap<RequestId, Token>,
@@ -170,12 +182,16 @@ impl ForwardLink {
 
     async fn run(self: Rc<ForwardLink>, dialer: Rc<Dialer>, clock: Clock) {
         loop {
-            if self.state.borrow().waiting.is_empty() {
+            let is_wanted = std::mem::take(&mut self.state.borrow_mut().is_wanted);
+            let has_requests = !self.state.borrow().waiting.is_empty();
+            if !is_wanted && !has_requests {
                 self.wanted.notified().await;
                 continue;
             }
             match dialer.dial_forwarder(&self.address, self.node).await {
                 Ok(dialled) => self.serve(dialled, clock).await,
+                // A request that has come meanwhile gets an attempt of its own.
+                Err(_) if !has_requests => {}
                 Err(error) => {
                     dialer.log_failure(&self.address, &error);
                     self.return_waiting();
@@ -291,7 +307,7 @@ impl State {
 
     /// Sends the waiting requests on the new connection, except those that have timed out, which it returns.
     fn connect(&mut self, stream: Rc<Stream>, features: u64, now: Time) -> Vec<Token> {
-        self.stream = Some(stream);
+        (self.stream, self.is_wanted) = (Some(stream), false);
         self.features = features;
         let mut late = Vec::new();
         for forward in std::mem::take(&mut self.waiting) {
@@ -310,5 +326,77 @@ impl State {
         self.failed = None;
         self.unsent = BytesMut::new();
         std::mem::take(&mut self.unanswered).into_values()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use raftkv_protocol::NodeName;
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::config::RequestSettings;
+    use crate::queues::EventQueue;
+    use crate::transport::{Identity, NodeContext, PortTls};
+
+    fn links(events: &Rc<LocalEvents>) -> ForwardLinks {
+        let identity = Identity {
+            name: NodeName::from("follower"),
+            identity: NodeId(1),
+            address: Address::from("127.0.0.1:1"),
+            http: None,
+            cluster: None,
+        };
+        let requests = RequestSettings {
+            limits: Default::default(),
+            flags: Default::default(),
+            proxies: Default::default(),
+            etcd_metrics: None,
+            bounds: Default::default(),
+        };
+        let context = NodeContext::new(identity, &requests, PortTls::default(), None, Arc::default());
+        ForwardLinks::new(
+            Rc::new(Dialer::new(Arc::new(context))),
+            events.clone(),
+            Clock::start(),
+        )
+    }
+
+    #[tokio::test]
+    async fn a_request_that_waits_for_the_handshake_of_a_silent_leader_is_recalled_as_not_sent() {
+        let test = async {
+            let leader = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = Address::from(leader.local_addr().unwrap().to_string().as_str());
+            let events = Rc::new(LocalEvents::beside(&EventQueue::default()));
+            let links = links(&events);
+            links.prepare(address.clone(), NodeId(2));
+            let _silent = leader.accept().await.unwrap();
+            let (token, request, deadline) = (Token(7), Request::Status, Time::NEVER);
+            links.forward(
+                address,
+                Some(NodeId(2)),
+                Forward {
+                    token,
+                    request,
+                    deadline,
+                },
+            );
+            links.recall();
+            let mut inputs = Vec::new();
+            events.swap(&mut inputs);
+            assert!(
+                matches!(
+                    inputs[..],
+                    [Input::Forwarded {
+                        token: Token(7),
+                        outcome: ForwardOutcome::NotSent
+                    }]
+                ),
+                "{inputs:?}"
+            );
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
     }
 }

@@ -1,7 +1,6 @@
 //! Handshake on both sides of a connection: the first frame in each direction.
 
 use std::io;
-use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
@@ -111,7 +110,7 @@ pub(crate) enum Port {
 /// protocol.
 pub(crate) async fn receive(
     (stream, port): (&Stream, Port),
-    context: &Rc<NodeContext>,
+    context: &Arc<NodeContext>,
     admits: impl FnOnce(&Login) -> bool,
     caller: &Caller,
     node: &impl NodeAccess,
@@ -193,7 +192,7 @@ fn check_client(context: &NodeContext, stream: &Stream, speaker: Speaker) -> Res
     })
 }
 
-fn proof(context: &Rc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof {
+fn proof(context: &Arc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof {
     let Some(tls) = context.tls.as_ref().filter(|tls| tls.checks_nodes()) else {
         return Proof::NotAsked;
     };

@@ -1,8 +1,7 @@
 //! Asks the known nodes for their certificates and members when an unknown certificate claims to be a node. It
 //! can belong to a member that this node has not dialled yet, or that joined while this node was down.
 
-use std::cell::Cell;
-use std::rc::Rc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -19,18 +18,18 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Times of the last inquiry and of the last warning.
 #[derive(Debug, Default)]
 pub(super) struct Inquiries {
-    begun: Cell<Option<Instant>>,
-    warned: Cell<Option<Instant>>,
+    begun: Mutex<Option<Instant>>,
+    warned: Mutex<Option<Instant>>,
 }
 
 /// Starts an inquiry, unless one has just begun. Logs a warning if `subject` stays unknown.
-pub(crate) fn inquire(context: &Rc<NodeContext>, subject: &Subject) {
+pub(crate) fn inquire(context: &Arc<NodeContext>, subject: &Subject) {
     let Some(tls) = context.tls.clone() else { return };
     if subject.node_use == NodeUse::Excluded || !is_due(&context.inquiries.begun, INTERVAL) {
         return;
     }
     let (context, subject) = (context.clone(), subject.clone());
-    tokio::task::spawn_local(async move {
+    tokio::spawn(async move {
         let first = tls.known().addresses();
         join_all(first.iter().map(|address| ask(&context, &tls, address))).await;
         let all = tls.known().addresses();
@@ -59,10 +58,11 @@ async fn ask(context: &NodeContext, tls: &Tls, address: &Address) {
     }
 }
 
-fn is_due(last: &Cell<Option<Instant>>, interval: Duration) -> bool {
-    let is_due = last.get().is_none_or(|last| last.elapsed() >= interval);
+fn is_due(last: &Mutex<Option<Instant>>, interval: Duration) -> bool {
+    let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
+    let is_due = last.is_none_or(|last| last.elapsed() >= interval);
     if is_due {
-        last.set(Some(Instant::now()));
+        *last = Some(Instant::now());
     }
     is_due
 }

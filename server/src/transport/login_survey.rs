@@ -1,7 +1,7 @@
 //! Asks the other members whether they let the tokens of logins expire. Clients use one token at all nodes, so it
 //! can expire only if all of them do.
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ use super::{NodeContext, survey};
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Suspends the expiry while a member without it answers. A member that does not answer has no clients either.
-pub(crate) async fn survey_login_expiry(context: Rc<NodeContext>) {
+pub(crate) async fn survey_login_expiry(context: Arc<NodeContext>) {
     let expiry = &context.users.login_expiry;
     while expiry.is_set() {
         let others = context.other_members();

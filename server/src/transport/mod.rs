@@ -58,7 +58,7 @@ mod top_survey;
 mod tunnels;
 
 pub(crate) use arrival::receiver;
-pub(crate) use connection_limit::{Claim, ConnectionLimit, Place, RESERVED, SPARED, Usage};
+pub(crate) use connection_limit::{Claim, ConnectionLimit, Place, RESERVED, SPARED, Slot, Usage};
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
 pub(crate) use exposure::{Exposure, Port, Protection};

@@ -1,13 +1,13 @@
-//! Data about the node that the tasks of its thread can read directly.
+//! Data about the node that its connections read directly, on any thread.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftkv_protocol::{
     Address, AdmittedSizes, Answer, Availability, ClusterId, HistoryEpoch, Limits, Member, NodeId, NodeName,
     Response, RuleSource, Speaker,
 };
+use tokio::sync::watch;
 
 use super::inquiry::Inquiries;
 use super::port_tls::PortTls;
@@ -44,13 +44,19 @@ pub(crate) struct NodeContext {
     pub(crate) access: Option<Arc<AccessFile>>,
     pub(crate) users: Arc<Users>,
     pub(super) inquiries: Inquiries,
-    cluster: Cell<Option<ClusterId>>,
-    epoch: Cell<HistoryEpoch>,
-    peers: RefCell<BTreeMap<NodeId, Address>>,
-    members: RefCell<Vec<Member>>,
-    is_stopping: Cell<bool>,
+    cluster: watch::Sender<Option<ClusterId>>,
+    known: Mutex<Known>,
+}
+
+/// The facts that the event loop changes.
+#[derive(Debug)]
+struct Known {
+    epoch: HistoryEpoch,
+    peers: BTreeMap<NodeId, Address>,
+    members: Vec<Member>,
+    is_stopping: bool,
     /// See [`NodeContext::set_former_members`].
-    former_members: RefCell<Vec<NodeId>>,
+    former_members: Vec<NodeId>,
 }
 
 /// State of the connection limit.
@@ -90,13 +96,19 @@ impl NodeContext {
             access,
             users,
             inquiries: Inquiries::default(),
-            cluster: Cell::new(identity.cluster),
-            epoch: Cell::new(FIRST_EPOCH),
-            peers: RefCell::default(),
-            members: RefCell::default(),
-            is_stopping: Cell::new(false),
-            former_members: RefCell::default(),
+            cluster: watch::Sender::new(identity.cluster),
+            known: Mutex::new(Known {
+                epoch: FIRST_EPOCH,
+                peers: BTreeMap::new(),
+                members: Vec::new(),
+                is_stopping: false,
+                former_members: Vec::new(),
+            }),
         }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds the size limits and the problems of files, which the replica does not know, to a description of this node.
@@ -132,41 +144,47 @@ impl NodeContext {
 
     /// Cluster of this node; `None`: it belongs to none yet.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        self.cluster.get()
+        *self.cluster.borrow()
     }
 
-    /// Records that the node has become a member. Returns the former cluster.
-    pub(crate) fn join_cluster(&self, membership: &Membership) -> Option<ClusterId> {
+    /// Waits until the node belongs to a cluster.
+    pub(crate) async fn joined(&self) {
+        // `self` owns the sender, so the channel stays open.
+        let _ = self.cluster.subscribe().wait_for(Option::is_some).await;
+    }
+
+    /// Records that the node has become a member.
+    pub(crate) fn join_cluster(&self, membership: &Membership) {
         self.know_members(membership);
-        self.cluster.replace(Some(membership.cluster))
+        self.cluster.send_replace(Some(membership.cluster));
     }
 
     /// History epoch of the cluster.
     pub(crate) fn epoch(&self) -> HistoryEpoch {
-        self.epoch.get()
+        self.known().epoch
     }
 
     /// Names the members from before a restore or recovery. They count as removed, but the nodes of `--peers` with
     /// their names are new ones, whose certificates keep their rights.
     pub(crate) fn set_former_members(&self, identities: Vec<NodeId>) {
-        self.former_members.replace(identities);
+        self.known().former_members = identities;
     }
 
     pub(crate) fn know_members(&self, membership: &Membership) {
-        self.epoch.set(membership.epoch);
+        self.known().epoch = membership.epoch;
         if let Some(tls) = &self.tls {
-            let (mut membership, former) = (membership.clone(), self.former_members.borrow());
+            let (mut membership, former) = (membership.clone(), self.known().former_members.clone());
             membership.removed.retain(|gone| !former.contains(&gone.identity));
             tls.known().set_members(&membership);
         }
         for member in membership.everyone() {
             self.note_peer(member.identity, &member.address);
         }
-        self.members.replace(membership.members.clone());
+        self.known().members.clone_from(&membership.members);
     }
 
-    pub(super) fn other_members(&self) -> Vec<Member> {
-        let mut members = self.members.borrow().clone();
+    pub(crate) fn other_members(&self) -> Vec<Member> {
+        let mut members = self.known().members.clone();
         members.retain(|member| member.identity != self.identity);
         members
     }
@@ -174,25 +192,25 @@ impl NodeContext {
     /// Remembers the address of a node. The number is limited: at worst an unknown sender can prevent further
     /// addresses from being remembered.
     pub(crate) fn note_peer(&self, identity: NodeId, address: &Address) {
-        let mut peers = self.peers.borrow_mut();
+        let peers = &mut self.known().peers;
         if peers.len() < MAX_KNOWN_PEERS || peers.contains_key(&identity) {
             peers.insert(identity, address.clone());
         }
     }
 
     pub(crate) fn peer_address(&self, identity: NodeId) -> Option<Address> {
-        self.peers.borrow().get(&identity).cloned()
+        self.known().peers.get(&identity).cloned()
     }
 
     /// Refuses new connections from now on.
     pub(crate) fn begin_stop(&self) {
-        self.is_stopping.set(true);
+        self.known().is_stopping = true;
     }
 
     /// Availability as announced to a new connection.
     pub(crate) fn availability(&self, open: Open, speaker: Speaker) -> Availability {
         match (open, speaker) {
-            _ if self.is_stopping.get() => Availability::ShuttingDown,
+            _ if self.known().is_stopping => Availability::ShuttingDown,
             (Open::TooMany, Speaker::Client) => Availability::Full,
             // Consensus must continue however many clients there are.
             (Open::TooMany, Speaker::Peer | Speaker::Forwarder) | (Open::Few, _) => Availability::Serving,

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use raftkv_protocol::{Address, Hello, NodeId};
 use tokio::time::timeout;
@@ -16,7 +17,7 @@ pub(crate) struct Probes {
 }
 
 impl Probes {
-    pub(crate) fn start(&self, context: Rc<NodeContext>, member: NodeId, address: Address) {
+    pub(crate) fn start(&self, context: Arc<NodeContext>, member: NodeId, address: Address) {
         let answered = self.answered.clone();
         tokio::task::spawn_local(async move {
             let (tls, cluster) = (context.tls.as_deref(), context.cluster());

@@ -23,6 +23,11 @@ const KEEPALIVE_TIME: Duration = Duration::from_secs(30);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
 
+/// Approximate time that a new connection needs until its first request.
+pub(crate) fn greeting_time(has_tls: bool) -> Duration {
+    Duration::from_micros(if has_tls { 500 } else { 100 })
+}
+
 /// Sets the options of all connections: small frames are sent at once, and a machine that has disappeared is
 /// noticed eventually.
 pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
@@ -103,21 +108,25 @@ impl ReadBuffer {
 }
 
 /// Writes as much of `unsent` as the socket takes without waiting.
-pub(crate) fn flush(stream: &Stream, unsent: &mut BytesMut) -> io::Result<Flushed> {
-    while !unsent.is_empty() {
-        match stream.try_write(unsent) {
+pub(crate) fn write(stream: &Stream, unsent: &mut impl Buf) -> io::Result<Flushed> {
+    while unsent.has_remaining() {
+        match stream.try_write(unsent.chunk()) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(count) => unsent.advance(count),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(Flushed::Part),
             Err(error) => return Err(error),
         }
     }
-    if unsent.capacity() > KEPT_BUFFER_BYTES {
-        *unsent = BytesMut::new();
-    } else {
-        unsent.clear();
-    }
     stream.try_flush()
+}
+
+/// Like [`write()`], for a buffer that is used again.
+pub(crate) fn flush(stream: &Stream, unsent: &mut BytesMut) -> io::Result<Flushed> {
+    let flushed = write(stream, unsent)?;
+    if unsent.is_empty() && unsent.capacity() > KEPT_BUFFER_BYTES {
+        *unsent = BytesMut::new();
+    }
+    Ok(flushed)
 }
 
 /// Did the other side's process end the connection (rather than a silent network)?

@@ -1,4 +1,4 @@
-//! Native connections that have arrived at the HTTP port, on their way to the node thread.
+//! Native connections that have arrived at the HTTP port, on their way to the native listener.
 
 use std::collections::VecDeque;
 use std::os::unix::net::UnixStream;

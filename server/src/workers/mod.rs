@@ -9,8 +9,8 @@
 //! checker.rs           verifies the files of the open store
 //! compactor.rs         merges tables of the LSM store
 //! snapshot_workers.rs  send and receive snapshots
-//! watch_worker.rs      finds and encodes the events of each watch; watch_sender.rs is its queue
-//! watch_parts.rs       events that watches on other threads share
+//! watch_worker.rs      finds the events of each watch; watch_sender.rs is its queue
+//! watch_parts.rs       events that watches share; watch_courier.rs carries them to the connections
 //! watch_trims.rs       delays trims of history for watches that lag
 //! pool.rs              threads that share a queue
 //! periodic.rs          repeats work in an interval
@@ -38,6 +38,7 @@ mod range_workers;
 
 mod snapshot_workers;
 mod store_workers;
+mod watch_courier;
 mod watch_parts;
 mod watch_sender;
 mod watch_trims;

@@ -1,4 +1,4 @@
-//! Parts for watches on other threads. Each exists once, and is encoded once for each protocol, however many
+//! The parts of watches. Each exists once, and is encoded once for each protocol, however many
 //! watches receive it. All of them count towards the budget of the node until the last socket has sent them.
 
 use std::collections::BTreeMap;
@@ -19,6 +19,7 @@ pub(crate) enum Form {
     Grpc,
     Gateway,
     EventStream,
+    Native,
 }
 
 /// The complete message for the first receiver of a part.
@@ -77,7 +78,7 @@ pub(crate) struct SharedPart {
     pub(crate) part: WatchPart,
     /// Bytes of its keys and values.
     pub(crate) credit_bytes: u64,
-    forms: [OnceLock<Encoded>; 3],
+    forms: [OnceLock<Encoded>; 4],
     share: Share,
     _events: Share,
 }

@@ -21,7 +21,7 @@ use crate::watch::{Begin, ConnectionId, Place, Places};
 /// thread reads them from history. So a slow disk does not exhaust the memory.
 const MAX_QUEUED_BYTES: u64 = 16 << 20;
 
-/// Credit of a watch on another thread that never has to be renewed, and allows parts of any size.
+/// Credit of a watch that never has to be renewed, and allows parts of any size.
 pub(crate) const UNLIMITED_CREDIT: u32 = u32::MAX;
 
 /// Id of a watch, as assigned by its client.
@@ -31,42 +31,18 @@ pub(crate) struct WatchKey {
     pub(crate) request: RequestId,
 }
 
-/// Receiver of a watch's parts.
-#[derive(Debug)]
-pub(crate) enum Sink {
-    /// The outbox of its native connection.
-    Outbox,
-    /// Another thread, with one queue for all watches of the connection. A watch with [`UNLIMITED_CREDIT`] is
-    /// limited only by this queue.
-    Set(UnboundedSender<Delivery>),
-}
+/// The queue for the parts of all watches of a connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Sink(pub(crate) UnboundedSender<Delivery>);
 
 impl Sink {
-    /// Passes a delivery to another thread. Returns whether a receiver exists there.
-    pub(super) fn send(&self, delivery: Delivery) -> bool {
-        match self {
-            Sink::Outbox => false,
-            Sink::Set(queue) => queue.send(delivery).is_ok(),
-        }
-    }
-
-    /// Passes the failure that ends a watch to another thread. The receiver may be gone.
-    pub(crate) fn fail(&self, request: RequestId, Response { header, outcome }: Response) {
-        let failure = outcome.map_or_else(std::convert::identity, |answer| {
-            tracing::error!(?answer, "a watch has ended with an answer");
-            let message =
-                "the node's answer has the wrong type; this is a defect of the server, please report it";
-            Failure::new(ErrorCode::OutcomeUnknown, message)
-        });
-        self.send(Delivery::single(Received {
-            request,
-            header,
-            outcome: Err(Box::new(failure)),
-        }));
+    /// The receiver may be gone; then the delivery is dropped.
+    pub(crate) fn send(&self, delivery: Delivery) {
+        let _ = self.0.send(delivery);
     }
 }
 
-/// A part of a watch on another thread, or the failure that ends it.
+/// A part of a watch, or the failure that ends it.
 #[derive(Clone, Debug)]
 pub(crate) struct Received {
     pub(crate) request: RequestId,
@@ -74,7 +50,7 @@ pub(crate) struct Received {
     pub(crate) outcome: Result<Arc<SharedPart>, Box<Failure>>,
 }
 
-/// Message to the watches of one client on another thread.
+/// Message to the watches of one connection.
 #[derive(Debug)]
 pub(crate) enum Delivery {
     Part {
@@ -89,6 +65,21 @@ pub(crate) enum Delivery {
 }
 
 impl Delivery {
+    /// The failure that ends a watch.
+    pub(crate) fn failure(request: RequestId, Response { header, outcome }: Response) -> Delivery {
+        let failure = outcome.map_or_else(std::convert::identity, |answer| {
+            tracing::error!(?answer, "a watch has ended with an answer");
+            let message =
+                "the node's answer has the wrong type; this is a defect of the server, please report it";
+            Failure::new(ErrorCode::OutcomeUnknown, message)
+        });
+        Delivery::single(Received {
+            request,
+            header,
+            outcome: Err(Box::new(failure)),
+        })
+    }
+
     /// A delivery for one watch, with nothing to report.
     pub(crate) fn single(first: Received) -> Delivery {
         Delivery::Part {
@@ -136,7 +127,7 @@ pub(super) enum Order {
         bytes: u64,
     },
     /// Requests the progress of all watches of a connection.
-    Progress(ConnectionId, UnboundedSender<Delivery>),
+    Progress(ConnectionId, Sink),
     /// History before this revision can be removed once the watches have read it.
     Trim(Trimmer, Revision),
     EndAll(Failure),
@@ -152,7 +143,7 @@ pub(super) struct Counts {
     pub(super) watching: AtomicUsize,
     /// Number of those that receive previous records.
     pub(super) with_previous: AtomicUsize,
-    /// Number of the events that wait for clients on other threads.
+    /// Number of the events that wait for clients.
     pub(super) pending_events: Arc<crate::sync::AtomicU64>,
     backlog: Mutex<Backlog>,
     /// The node thread takes places, and the watch thread gives them back.
@@ -288,7 +279,7 @@ impl WatchSender {
         self.order(Order::Written { connection, bytes });
     }
 
-    pub(crate) fn request_progress(&self, connection: ConnectionId, receiver: UnboundedSender<Delivery>) {
+    pub(crate) fn request_progress(&self, connection: ConnectionId, receiver: Sink) {
         self.order(Order::Progress(connection, receiver));
     }
 

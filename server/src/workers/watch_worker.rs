@@ -1,5 +1,4 @@
-//! The watch thread: runs the hub and executes its effects. It matches, reads and encodes, so that the node
-//! thread only has to write bytes.
+//! The watch thread: runs the hub and executes its effects. It matches and reads, so that neither delays a write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,13 +7,12 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raftkv_protocol::{
-    EncodedWatchPart, ErrorCode, Failure, Header, Previous, Response, WatchControl, WatchPart, WhenSlow,
-    encode_response, encode_watch_response,
-};
+use raftkv_protocol::{ErrorCode, Failure, Header, Previous, Response, WatchControl, WatchPart, WhenSlow};
 use raftkv_raft::Time;
+use tokio::runtime::Handle;
 
 use super::store_workers::{StoreFiles, Trimmer, worker};
+use super::watch_courier::Courier;
 use super::watch_parts::SharedParts;
 use super::watch_sender::{
     Beginning, Counts, Delivery, Order, Orders, Received, Sink, UNLIMITED_CREDIT, WatchKey, WatchSender,
@@ -23,21 +21,24 @@ use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::load::Watched;
-use crate::queues::{Bundle, Clock, EventQueue, LoopEvent};
+use crate::queues::{Clock, EventQueue};
 use crate::store::base::{LsmBase, LsmView};
 use crate::store::{State, StoreError};
-use crate::watch::{ConnectionId, Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
+use crate::watch::{Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
 
 /// Maximum number of messages to process before history is read again for lagging watches.
 const ORDERS_AT_ONCE: usize = 64;
 
-/// Starts the thread with an open store. It ends when all feeds are dropped.
+/// Starts the thread with an open store. It ends when all feeds are dropped. `connections` runs its receivers.
 pub(crate) fn start(
     files: StoreFiles,
     header: Header,
     clock: Clock,
     event_queue: &EventQueue,
+    connections: &Handle,
 ) -> Result<(WatchSender, JoinHandle<()>), ServerError> {
+    let (courier, deliveries) = Courier::new();
+    connections.spawn(deliveries);
     let counts = Arc::new(Counts::default());
     let (watch_sender, orders) = WatchSender::new(counts.clone());
     let thread = worker("watch", event_queue, move |event_queue| {
@@ -52,7 +53,7 @@ pub(crate) fn start(
             clients: Vec::new(),
             by_key: BTreeMap::new(),
             states: BTreeMap::new(),
-            bundles: BTreeMap::new(),
+            courier,
             parts: SharedParts::counting(counts.pending_events.clone()),
             output: Output::new(),
             counts,
@@ -95,7 +96,7 @@ struct Worker {
     by_key: BTreeMap<WatchKey, WatchId>,
     /// States of the watches that read a snapshot.
     states: BTreeMap<WatchId, State<LsmView>>,
-    bundles: BTreeMap<ConnectionId, Bundle>,
+    courier: Courier,
     parts: SharedParts,
     output: Output,
     counts: Arc<Counts>,
@@ -119,7 +120,7 @@ impl Worker {
             }
             self.hub.end_all(&damaged(), &mut self.output);
             self.carry_out();
-            self.hand_over();
+            self.courier.flush();
         }
     }
 
@@ -153,7 +154,7 @@ impl Worker {
                 self.trimmer.trim(oldest_kept);
             }
             work = self.read()?;
-            self.hand_over();
+            self.courier.flush();
             if self.hub.is_empty() {
                 self.reader.forget_recent();
             }
@@ -197,11 +198,12 @@ impl Worker {
             Order::Written { connection, bytes } => self.hub.written(connection, bytes),
             Order::Progress(connection, receiver) => {
                 if let Some(revision) = self.hub.progress_of(connection) {
-                    // The receiver may be gone; then the answer is dropped.
-                    let _ = receiver.send(Delivery::Progress(Header {
+                    let header = Header {
                         revision,
                         ..self.header
-                    }));
+                    };
+                    self.courier
+                        .put(connection, &receiver, Delivery::Progress(header));
                 }
             }
             Order::Trim(trimmer, oldest_kept) => {
@@ -250,15 +252,13 @@ impl Worker {
             ))
         });
         let (state, id) = begun.inspect_err(|_| self.refuse(&client))?;
-        if let Sink::Set(_) = client.sink {
-            self.hub.set_client(id, client.place.client());
-            if begin.request.credit_bytes == UNLIMITED_CREDIT {
-                self.hub.limit_by_queue_only(id);
-            }
-            // A watch that ends when it lags must not end because of other clients.
-            if begin.request.when_slow != WhenSlow::Drop {
-                self.hub.share_parts(id);
-            }
+        self.hub.set_client(id, client.place.client());
+        if begin.request.credit_bytes == UNLIMITED_CREDIT {
+            self.hub.limit_by_queue_only(id);
+        }
+        // A watch that ends when it lags must not end because of other clients.
+        if begin.request.when_slow != WhenSlow::Drop {
+            self.hub.share_parts(id);
         }
         if let Some(state) = state {
             let state =
@@ -281,8 +281,7 @@ impl Worker {
         if client.previous == Previous::Wanted {
             self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
         }
-        let (header, outcome) = (self.header, Err(damaged()));
-        self.end(client, Some(Response { header, outcome }));
+        self.fail(client, damaged());
     }
 
     /// Reads one window of history and one page of a snapshot, if requested.
@@ -326,12 +325,9 @@ impl Worker {
                     if client.previous == Previous::Wanted {
                         self.counts.with_previous.fetch_sub(1, Ordering::Relaxed);
                     }
-                    let header = self.header;
-                    let response = failure.map(|failure| Response {
-                        header,
-                        outcome: Err(failure),
-                    });
-                    self.end(&client, response);
+                    if let Some(failure) = failure {
+                        self.fail(&client, failure);
+                    }
                 }
             }
         }
@@ -344,33 +340,15 @@ impl Worker {
         }
     }
 
+    /// Sends a part, with one delivery for all watches of a connection.
     fn send(&mut self, to: &[WatchId], part: &WatchPart, charged: u64) {
-        let mut encoded = None;
-        let mut elsewhere = Vec::new();
-        let part_bytes = part.credit_bytes();
-        for id in to {
-            let Some(client) = &self.clients[place(*id)] else {
-                continue;
-            };
-            client.watched.note_sent(part_bytes);
-            match &client.sink {
-                Sink::Outbox => {
-                    let encoded = encoded.get_or_insert_with(|| EncodedWatchPart::new(part));
-                    let bundle = self.bundles.entry(client.key.connection).or_default();
-                    encode_watch_response(&mut bundle.bytes, client.key.request, &self.header, encoded);
-                    bundle.charged += charged;
-                }
-                Sink::Set(_) => elsewhere.push((client.key, *id)),
-            }
-        }
-        if !elsewhere.is_empty() {
-            self.send_elsewhere(elsewhere, part, charged);
-        }
-    }
-
-    /// Sends a part to other threads, with one delivery for all watches of a connection.
-    fn send_elsewhere(&mut self, mut to: Vec<(WatchKey, WatchId)>, part: &WatchPart, charged: u64) {
         let shared = self.parts.share(part, charged);
+        let receiver = |id: &WatchId| {
+            let client = self.clients[place(*id)].as_ref()?;
+            client.watched.note_sent(shared.credit_bytes);
+            Some((client.key, *id))
+        };
+        let mut to: Vec<_> = to.iter().filter_map(receiver).collect();
         to.sort_unstable();
         for watches in to.chunk_by(|(one, _), (other, _)| one.connection == other.connection) {
             let (key, id) = watches[0];
@@ -385,35 +363,20 @@ impl Worker {
                 others,
                 charged: shared_charge(charged, watches.len()),
             };
-            let client = self.clients[place(id)].as_ref();
-            if !client.is_some_and(|client| client.sink.send(delivery)) {
-                self.hub.closed(key.connection, &mut self.output);
+            match self.clients[place(id)]
+                .as_ref()
+                .filter(|client| !client.sink.0.is_closed())
+            {
+                Some(client) => self.courier.put(key.connection, &client.sink, delivery),
+                None => self.hub.closed(key.connection, &mut self.output),
             }
         }
     }
 
-    fn end(&mut self, client: &Client, response: Option<Response>) {
-        match &client.sink {
-            Sink::Outbox => {
-                let bundle = self.bundles.entry(client.key.connection).or_default();
-                if let Some(response) = response {
-                    encode_response(&mut bundle.bytes, client.key.request, &response);
-                }
-                bundle.ended.push(client.key.request);
-            }
-            sink => {
-                if let Some(response) = response {
-                    sink.fail(client.key.request, response);
-                }
-            }
-        }
-    }
-
-    /// Sends the collected output to the node thread.
-    fn hand_over(&mut self) {
-        for (connection, bundle) in std::mem::take(&mut self.bundles) {
-            self.event_queue.send(LoopEvent::Watch { connection, bundle });
-        }
+    fn fail(&mut self, client: &Client, failure: Failure) {
+        let (header, outcome) = (self.header, Err(failure));
+        let delivery = Delivery::failure(client.key.request, Response { header, outcome });
+        self.courier.put(client.key.connection, &client.sink, delivery);
     }
 }
 

@@ -21,11 +21,16 @@ pub(super) const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
 impl Login {
     /// Like [`Login::renewed`], but without a lookup if the rules cannot have changed.
     pub(crate) fn present(&self) -> Result<Cow<'_, Login>, LoginError> {
-        let is_same = self.rules() != RuleSource::File && self.generation == self.caller.users.generation();
+        let is_same = self.rules() != RuleSource::File && !self.is_of_former_users();
         match is_same {
             true => Ok(Cow::Borrowed(self)),
             false => self.renewed().map(Cow::Owned),
         }
+    }
+
+    /// Returns whether the users have changed since the permissions were looked up.
+    pub(crate) fn is_of_former_users(&self) -> bool {
+        self.generation != self.caller.users.generation()
     }
 
     /// Returns whether the client has this right.

@@ -5,6 +5,7 @@
 //! them, and clients tell the answers by their ids.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -29,6 +30,9 @@ const MOST_WAITING: usize = 100_000;
 
 /// Time for which renewals hold up the later ones of their stream.
 const PATIENCE: Duration = Duration::from_millis(250);
+
+/// Time within which most renewals are answered. Only the others watch for a change of the leader.
+const QUICK: Duration = Duration::from_millis(10);
 
 /// Time within which a node that reaches its leader has read a lease. Reads need no sync.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -208,11 +212,21 @@ async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Head
     let state = service.node.state();
     let deadline = Instant::now() + service.settings.request_timeout;
     loop {
+        if state.leader_term().is_none() && state.leader_absent(Absence::Short).now_or_never().is_some() {
+            return Err(errors::TIMED_OUT);
+        }
+        let (term, mut outcome) = (
+            state.leader_term(),
+            pin!(service.retry(|| session.write(renewal))),
+        );
+        if let Ok(outcome) = timeout(QUICK, &mut outcome).await {
+            return outcome;
+        }
         tokio::select! {
             biased;
             () = state.leader_absent(Absence::Short) => return Err(errors::TIMED_OUT),
-            outcome = service.retry(|| session.write(renewal)) => return outcome,
-            () = state.leader_after(state.leader_term()) => {}
+            outcome = outcome => return outcome,
+            () = state.leader_after(term) => {}
             () = tokio::time::sleep_until(deadline) => return Err(errors::TIMED_OUT),
         }
     }

@@ -13,6 +13,7 @@ use crate::etcd::reply::{Encoding, no_permit};
 use crate::etcd::session::Session;
 use crate::etcd::{Result, errors};
 use crate::metrics::{CallCounts, MethodName};
+use crate::runtime::UNCOUNTED_BYTES;
 
 /// Size up to which the requests of a stream are read ahead of its handler, unless a single one can be larger.
 const READ_AHEAD_BYTES: usize = 4 << 20;
@@ -180,7 +181,8 @@ impl ReadAhead {
                 let mut buffer = self.buffer();
                 let before = buffer.decoder.len();
                 let decoded = buffer.decoder.pop()?;
-                if buffer.decoder.len() < before {
+                // A small buffer neither stops the reading task, nor holds memory that it could return.
+                if buffer.decoder.len() < before && before > UNCOUNTED_BYTES {
                     self.taken.notify_one();
                 }
                 if let Some(decoded) = decoded {

@@ -1,7 +1,7 @@
 //! `GET /v1/native` with `Upgrade: raftkv`: the native protocol on the HTTP port, for `kvctl` and the Rust library.
 //!
 //! The task of the HTTP connection keeps its socket and its TLS, and copies bytes to and from a socket pair. The
-//! node thread serves the other end like any native client, but never as a node.
+//! native listener serves the other end like any client, but never as a node.
 
 use std::io;
 

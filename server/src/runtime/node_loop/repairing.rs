@@ -56,7 +56,7 @@ impl NodeLoop {
         let ReceivedStore { files, revision, .. } = received.ok_or(ServerError::SnapshotLost)?;
         let former = self.store.retire();
         // Messages of the previous threads refer to a store that no longer exists.
-        self.watches.watch_sender().replaced(files.clone(), revision);
+        self.watches.replaced(files.clone(), revision);
         self.store = StoreWorkers::start(files, self.store.current.clone(), &self.event_queue)?;
         self.follow_history();
         Ok(former)

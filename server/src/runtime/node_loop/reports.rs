@@ -31,20 +31,12 @@ const SLOW_APPLY: Duration = Duration::from_millis(100);
 pub(super) struct Reports {
     is_ready_reported: bool,
     has_known_leader: std::cell::Cell<bool>,
-    have_users_changed: bool,
     /// The last applied entry after the previous batch.
     applied: Option<Index>,
     next_look: Time,
     next_progress: Time,
     /// Received size of the current snapshot in bytes.
     received_bytes: u64,
-}
-
-impl Reports {
-    /// Returns whether other users were published since the last call.
-    pub(super) fn take_users_changed(&mut self) -> bool {
-        std::mem::take(&mut self.have_users_changed)
-    }
 }
 
 impl NodeLoop {
@@ -66,9 +58,9 @@ impl NodeLoop {
             waiting_bytes: self.inbox.pending().size_bytes(),
             work: self.work.clone(),
             events: self.event_counts,
-            native_clients: self.clients.count(),
-            watches: self.watches.watch_sender().watching(),
-            pending_events: self.watches.watch_sender().pending_events(),
+            native_clients: self.state.native_clients.load(Ordering::Relaxed),
+            watches: self.watches.watching(),
+            pending_events: self.watches.pending_events(),
             peers: self
                 .peers
                 .traffic()
@@ -80,6 +72,9 @@ impl NodeLoop {
         let leader_term = self.node.leader_term(now);
         if leader_term.is_some() {
             self.reports.has_known_leader.set(true);
+        }
+        if let Some((raft, store)) = self.node.raft().zip(self.node.store()) {
+            self.state.publish_position(raft.term(), store.revision());
         }
         self.state.publish_member_id(self.node.member_id());
         let leader_wait = self.context.bounds.leader_wait;
@@ -108,7 +103,7 @@ impl NodeLoop {
 
     /// Publishes the applied users, and how far they can be trusted.
     pub(super) fn publish_users(&mut self, now: Time) {
-        self.reports.have_users_changed |= self.state.users.publish(&self.node, now);
+        self.state.users.publish(&self.node, now);
         // The calls that this releases need those users.
         if !self.state.membership.has_begun() && self.node.knows_cluster() {
             self.state.membership.begin();
@@ -124,13 +119,7 @@ impl NodeLoop {
         let itself = raftkv_raft::NodeId(self.context.identity.0);
         self.event_counts.count(log_event, itself, SystemTime::now());
         match log_event {
-            LogEvent::Formed(membership) => {
-                let former_cluster = self.context.join_cluster(membership);
-                if former_cluster.is_none() {
-                    // The handshake of these connections contained no cluster. Clients reconnect.
-                    self.clients.finish_all();
-                }
-            }
+            LogEvent::Formed(membership) => self.context.join_cluster(membership),
             LogEvent::MembersChanged(membership) => {
                 self.context.know_members(membership);
                 let leads = self.node.raft().is_some_and(|raft| raft.leader() == Some(itself));

@@ -1,6 +1,7 @@
 //! Serves the requests for the load. They pass no queue of requests and need no leader, so they work during an overload.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use raftkv_protocol::{ErrorCode, Failure, Grouping, TOP_SAMPLE, Top};
 
@@ -18,7 +19,7 @@ const USERS_UNKNOWN: &str =
 struct Sources {
     clock: Clock,
     inbox: Rc<Inbox>,
-    context: Rc<NodeContext>,
+    context: Arc<NodeContext>,
     memory: MemoryBudget,
     /// The client of an entry that has been running for longer than a sample. Its call may have timed out.
     running: Option<Client>,

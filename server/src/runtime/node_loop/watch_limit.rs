@@ -6,36 +6,26 @@ use raftkv_protocol::Failure;
 use raftkv_protocol::internal::Reason;
 use raftkv_raft::Time;
 
-use super::super::pending::Origin;
+use super::super::node_handle::Watcher;
 use super::NodeLoop;
 use crate::watch::Place;
-use crate::workers::WatchKey;
 
 /// Shortest interval between two warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 impl NodeLoop {
     /// Finds a place for a new watch. That can end the newest watch of the client with the most.
-    pub(super) fn place_of(&mut self, origin: &Origin) -> Result<Place, Failure> {
-        let (client, key) = match origin {
-            Origin::NativeWatch { outbox, request } => {
-                let (connection, request) = (outbox.connection(), *request);
-                (outbox.owner(), WatchKey { connection, request })
-            }
-            Origin::Watch(watcher) => (watcher.owner.clone(), watcher.key),
-            Origin::Native { .. } | Origin::Call(_) | Origin::Local(_) => {
-                unreachable!("watches come from receivers that accept many answers")
-            }
-        };
+    pub(super) fn place_of(&mut self, watcher: &Watcher) -> Result<Place, Failure> {
+        let (client, key) = (watcher.owner.clone(), watcher.key);
         let max = self.context.bounds.max_watches;
-        let taken = self.watches.watch_sender().places().take(client, key, max as u64);
+        let taken = self.watches.places().take(client, key, max as u64);
         let failure = || Reason::watch_limit(max);
         if !matches!(taken, Some((_, None))) {
             self.warn_of_watches(self.answered_at, max);
         }
         let (place, displaced) = taken.ok_or_else(failure)?;
         if let Some(displaced) = displaced {
-            self.watches.watch_sender().end(displaced, failure());
+            self.watches.end(displaced, failure());
         }
         Ok(place)
     }
@@ -45,7 +35,7 @@ impl NodeLoop {
             return;
         }
         self.next_watch_warning = now.after(WARN_INTERVAL);
-        if let Some((client, watches)) = self.watches.watch_sender().places().largest() {
+        if let Some((client, watches)) = self.watches.places().largest() {
             tracing::warn!(
                 %client,
                 watches,

@@ -1,9 +1,8 @@
 //! Passes applied events and new watches to the watch thread.
 
-use raftkv_protocol::{Response, Revision, WatchRequest, WatchStart};
+use raftkv_protocol::{Response, Revision, WatchStart};
 
 use super::super::pending::{Origin, Waiting};
-use super::super::watch_registry::SaidBefore;
 use super::NodeLoop;
 use crate::error::ServerError;
 use crate::internal::Input;
@@ -12,7 +11,7 @@ use crate::store::Store;
 use crate::store::base::Base;
 use crate::store::history::EventBlock;
 use crate::watch::{Begin, Start};
-use crate::workers::{Beginning, Sink, WatchKey};
+use crate::workers::Beginning;
 
 /// Number of free places below which no watch is promised. Promised watches take their places later.
 const SPARE_PLACES: usize = 2048;
@@ -20,14 +19,13 @@ const SPARE_PLACES: usize = 2048;
 impl NodeLoop {
     /// Publishes the state after which other threads may promise a watch to a client.
     pub(super) fn publish_watch_start(&self) {
-        let has_room =
-            self.watches.watch_sender().watching() + SPARE_PLACES <= self.context.bounds.max_watches;
+        let has_room = self.watches.watching() + SPARE_PLACES <= self.context.bounds.max_watches;
         let start = self.node.local_watch_start().filter(|_| has_room);
         self.state.publish_watch_start(start);
     }
 
     fn report_need_of_previous(&mut self) {
-        let is_wanted = self.watches.watch_sender().needs_previous();
+        let is_wanted = self.watches.needs_previous();
         self.node.handle(self.answered_at, Input::KeepReplaced(is_wanted));
     }
 
@@ -36,33 +34,31 @@ impl NodeLoop {
     pub(super) fn record(&mut self, mut events: EventBlock) {
         self.event_counts.count_changes(&events);
         self.report_need_of_previous();
-        if self.watches.watch_sender().watching() == 0 {
+        if self.watches.watching() == 0 {
             self.store.record(events);
             return;
         }
         let term = self.node.raft().map_or(0, |raft| raft.term().0);
         let for_watches = events.split_for_watches();
         self.store.record(events);
-        self.watches.watch_sender().recorded(for_watches, term);
+        self.watches.recorded(for_watches, term);
     }
 
     pub(super) fn trim_history(&self, oldest_kept: Revision) {
-        self.watches
-            .watch_sender()
-            .trim(self.store.trimmer(), oldest_kept);
+        self.watches.trim(self.store.trimmer(), oldest_kept);
     }
 
     /// Passes a new watch to the watch thread.
     pub(super) fn begin_watch(&mut self, begin: WatchBegin) -> Result<(), ServerError> {
         let WatchBegin {
             token,
-            mut request,
+            request,
             header,
             snapshot,
         } = begin;
         let waiting = self.inbox.pending().remove(token);
         let Some(Waiting {
-            origin,
+            origin: Origin::Watch(watcher),
             asking,
             call,
             since,
@@ -70,28 +66,30 @@ impl NodeLoop {
             need,
         }) = waiting
         else {
-            tracing::error!(?token, "a watch began twice; this is a defect of the server");
+            tracing::error!(
+                ?token,
+                "a watch began twice, or without a receiver; this is a defect of the server"
+            );
             return Ok(());
         };
         let users = self.state.users.clone();
         let call = users.load.arriving(call);
         let took = self.answered_at.since(since);
         let confirmed = guard.map_or(Ok(()), |guard| self.state.users.confirm(&guard, need.as_deref()));
-        let place = match confirmed.and_then(|()| self.place_of(&origin)) {
+        let place = match confirmed.and_then(|()| self.place_of(&watcher)) {
             Ok(place) => place,
             Err(failure) => {
                 self.requests.record(asking, Some(failure.code), took);
                 let outcome = Err(failure);
-                self.deliver(origin, Response { header, outcome });
+                watcher.answer(Response { header, outcome });
                 return Ok(());
             }
         };
         self.requests.record(asking, None, took);
         let watched = call.accept_watch();
-        let Some((key, sink)) = self.sink_of(origin, &mut request) else {
-            self.watches.watch_sender().places().give_back(&place);
-            return Ok(());
-        };
+        // If the receiver is gone, the first part ends the watch.
+        let _ = watcher.watch_sender.send(self.watches.clone());
+        let (key, sink) = (watcher.key, watcher.sink);
         let start = match request.start {
             WatchStart::Now => Start::From(Revision(header.revision.0 + 1)),
             WatchStart::Revision(from) => Start::From(from),
@@ -101,7 +99,7 @@ impl NodeLoop {
             Some(memory) => Some((memory, self.store.files().base.view()?)),
             None => None,
         };
-        self.watches.watch_sender().begin(Beginning {
+        self.watches.begin(Beginning {
             key,
             begin: Begin {
                 request,
@@ -118,33 +116,5 @@ impl NodeLoop {
         });
         self.report_need_of_previous();
         Ok(())
-    }
-
-    /// Receiver of the watch's parts; `None`: the client is gone or has cancelled the watch.
-    fn sink_of(&self, origin: Origin, request: &mut WatchRequest) -> Option<(WatchKey, Sink)> {
-        match origin {
-            Origin::NativeWatch { outbox, request: id } => {
-                outbox.note_begun();
-                let key = WatchKey {
-                    connection: outbox.connection(),
-                    request: id,
-                };
-                match self.watches.begin(key) {
-                    SaidBefore::Cancelled => return None,
-                    SaidBefore::Credit(bytes) => {
-                        request.credit_bytes = request.credit_bytes.saturating_add(bytes);
-                    }
-                }
-                Some((key, Sink::Outbox))
-            }
-            Origin::Watch(watcher) => {
-                // If the receiver is gone, the first part ends the watch.
-                let _ = watcher.watch_sender.send(self.watches.watch_sender().clone());
-                Some((watcher.key, watcher.sink))
-            }
-            Origin::Native { .. } | Origin::Call(_) | Origin::Local(_) => {
-                unreachable!("watches come from receivers that accept many answers")
-            }
-        }
     }
 }

@@ -105,12 +105,13 @@ fn no_client_keeps_the_reserve_and_a_node_never_loses_its_slot() {
     let (limit, now) = (port(1), Instant::now());
     let nodes = [(); 2].map(|()| silent(&limit, 1, now).unwrap());
     nodes.iter().for_each(|node| node.place().belong_to_node());
+    let _regular = busy(&limit, &user("a"), now).expect("the nodes leave the slot to a client");
     let burst = || Vec::from_iter((0..RESERVED).map(|_| silent(&limit, 1, now).unwrap()));
     let first = burst();
-    assert!(open(&first) == RESERVED - 1 && !is_open(&first[0]));
+    assert!(open(&first) == RESERVED - 2 && !is_open(&first[0]));
     let elsewhere = silent(&limit, 2, now).unwrap();
     let second = burst();
-    assert_eq!((open(&first), open(&second)), (0, RESERVED - 2));
+    assert_eq!((open(&first), open(&second)), (0, RESERVED - 3));
     assert!(is_open(&elsewhere) && open(&nodes) == 2);
 }
 

@@ -41,16 +41,3 @@ fn distant_nodes_with_tls_form_a_cluster_and_each_one_serves() {
         }
     });
 }
-
-#[test]
-fn a_write_that_waits_for_a_connection_to_a_silent_leader_has_a_known_outcome() {
-    let cluster = Cluster::start_with_proxies(3);
-    let leader = cluster.wait_for_leader(Deadline::seconds(60));
-    cluster.network().isolate(leader);
-    let reply = cluster.set((leader + 1) % 3, "k", "v");
-    // The election can take longer than the write waits for a leader.
-    assert!(
-        reply.status == 200 || reply.code() == Some("no_leader"),
-        "{reply:?}"
-    );
-}

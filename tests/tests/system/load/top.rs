@@ -309,9 +309,14 @@ fn kvctl_prints_one_sample_without_a_leader_and_names_the_missing_members() {
         assert!(printed.stderr.contains(&remark), "{printed:?}");
     }
     cluster.node_mut(2).kill9();
+    // A sample can include the call with which kvctl finds its node.
+    let without_load = |top: &Value| ["nodes", "missing"].map(|field| top[field].clone());
     let printed = ok(kvctl.run(&["top", "--by", "prefix", "--output", "json", "--timeout", "60s"]));
     let top: Value = serde_json::from_str(&printed).expect("a document");
-    assert_eq!(top, sample(cluster.node(0), "by=prefix", |top| top["nodes"] == 1));
+    let over_http = sample(cluster.node(0), "by=prefix", |top| top["nodes"] == 1);
+    assert_eq!(without_load(&top), without_load(&over_http));
+    let fields = |top: &Value| Vec::from_iter(top.as_object().expect("an object").keys().cloned());
+    assert_eq!(fields(&top), fields(&over_http));
 
     for line in [
         "top --by key",

@@ -116,6 +116,17 @@ fn serving() -> (Cluster, SocketAddr) {
     (cluster, address)
 }
 
+#[test]
+fn a_client_that_closes_its_direction_gets_its_pending_answers() {
+    let (_cluster, address) = serving();
+    let mut connection = Connection::open(address);
+    let welcome = connection.welcome(Speaker::Client);
+    connection.ask(1, &put("last", b"words"));
+    connection.stream.shutdown(Shutdown::Write).expect("it is open");
+    assert!(connection.response(&welcome).1.outcome.is_ok());
+    assert_eq!(connection.wait_closed(), b"");
+}
+
 fn assert_serves(address: SocketAddr) {
     let mut connection = Connection::open(address);
     let welcome = connection.welcome(Speaker::Client);

@@ -1,0 +1,252 @@
+//! The reading half of a client's connection: decodes requests, checks them, and passes them to the node.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raftkv_protocol::{
+    Answer, AuthAnswer, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
+    MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request,
+};
+
+use super::client::Connection;
+use crate::access::{Admitted, Login, audit};
+use crate::client::Client;
+use crate::metrics::{Asking, RequestKind};
+use crate::replica::Hop;
+use crate::runtime::{AnswerQueue, MemoryBudget, NodeHandle, Recipient, UNCOUNTED_BYTES};
+use crate::transport::handshake::{self, Incoming};
+use crate::transport::socket::Read;
+
+/// Upper limit of a request's timeout, because the number of pending requests is limited.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) struct Reader<'a> {
+    connection: &'a Connection<'a>,
+    node: &'a NodeHandle,
+    hop: Hop,
+    queue: Arc<AnswerQueue>,
+    memory: MemoryBudget,
+    /// Whether the connection counts among those of clients. Nodes connect before they have a request to forward.
+    is_counted: bool,
+}
+
+impl Drop for Reader<'_> {
+    fn drop(&mut self) {
+        let count = usize::from(self.is_counted);
+        self.node
+            .state()
+            .native_clients
+            .fetch_sub(count, Ordering::Relaxed);
+    }
+}
+
+impl<'a> Reader<'a> {
+    pub(super) fn new(
+        connection: &'a Connection<'a>,
+        queue: Arc<AnswerQueue>,
+        memory: MemoryBudget,
+    ) -> Reader<'a> {
+        Reader {
+            connection,
+            node: &connection.shared.node,
+            hop: if connection.is_forwarder {
+                Hop::Last
+            } else {
+                Hop::First
+            },
+            queue,
+            memory,
+            is_counted: false,
+        }
+    }
+
+    /// Reads until the client closes the connection or violates the protocol.
+    pub(super) async fn read(mut self, mut incoming: Incoming) -> io::Result<()> {
+        let (connection, is_client) = (self.connection, self.hop == Hop::First);
+        let transfer = &connection.transfer;
+        let mut arriving = self.memory.request(transfer);
+        let limits = match connection.shared.context.limits {
+            limits if is_client => limits,
+            // The forwarding node has admitted the request by its own limits.
+            limits => limits.for_values_of(MAX_VALUE_BYTES),
+        };
+        loop {
+            if !self.is_counted && (is_client || !incoming.buffer.bytes.is_empty()) {
+                self.is_counted = true;
+                self.node.state().native_clients.fetch_add(1, Ordering::Relaxed);
+            }
+            if !connection.follows_the_users() {
+                return std::future::pending().await;
+            }
+            // Requests may have arrived together with the handshake; they are decoded before the first read.
+            while let Some(frame) = incoming.next_frame()? {
+                let bytes = frame.len();
+                let request = decode_request(frame, &limits).map_err(handshake::invalid)?;
+                if bytes > UNCOUNTED_BYTES && is_client {
+                    let mut held = std::mem::replace(&mut arriving, self.memory.request(transfer));
+                    held.depend_on(None);
+                    held.resize(bytes).await;
+                    // Only writes are this large and certain to get one answer.
+                    if matches!(request.request, Ok(Request::Write(_))) {
+                        connection.outbox().hold_until_answer(request.id, held);
+                    }
+                }
+                if self.take(request) && !connection.outbox().note_request() {
+                    connection.wait_for_room().await;
+                }
+            }
+            let buffered = incoming.buffer.bytes.len();
+            // The forwarding node has counted its requests. A wait here would delay all of its clients.
+            if is_client {
+                arriving.resize(buffered).await;
+            }
+            // A client that never pauses must not keep the thread from the others.
+            tokio::task::coop::consume_budget().await;
+            if incoming.buffer.fill(connection.stream).await? == Read::End {
+                return Ok(());
+            }
+            transfer.add(incoming.buffer.bytes.len() - buffered);
+        }
+    }
+
+    /// Returns whether the request gets one answer through the queue. A watch has its own way.
+    fn take(&self, request: ClientRequest) -> bool {
+        let (id, context) = (request.id, &self.connection.shared.context);
+        if let Ok(Request::WatchControl(control)) = request.request {
+            self.connection.watches().control(id, control);
+            return false;
+        }
+        let timeout = match request.timeout_ms {
+            0 => context.bounds.request_timeout,
+            timeout_ms => Duration::from_millis(timeout_ms.into()).min(LONGEST_TIMEOUT),
+        };
+        let kind = request
+            .request
+            .as_ref()
+            .map_or(RequestKind::Unread, RequestKind::of);
+        let login = (self.hop == Hop::First).then(|| self.connection.login());
+        if let Some(login) = &login {
+            // This restarts the idle time. The connection ends at the expiry.
+            let _ = login.use_token();
+        }
+        let admitted = match (request.request, login.as_deref()) {
+            (Ok(Request::Auth(auth)), login) if login.is_some() || matches!(*auth, AuthRequest::Top(_)) => {
+                self.manage(login.cloned(), id, *auth, timeout);
+                return true;
+            }
+            (request, Some(login)) => request.and_then(|request| self.admit(login, request)),
+            (request, None) => request.and_then(|request| self.forwarded(request)),
+        };
+        let client = || login.as_ref().map(|login| login.client()).unwrap_or_default();
+        let is_watch = matches!(&admitted, Ok(admitted) if matches!(admitted.request, Request::Watch(_)));
+        let passed_on = admitted.and_then(|admitted| match is_watch {
+            true => {
+                let bounds = (context.bounds.max_connection_watches, timeout);
+                self.connection
+                    .watches()
+                    .begin((id, admitted), bounds, || self.node.for_client(client()))
+            }
+            false => self
+                .node
+                .submit((client(), self.hop), admitted, timeout, self.recipient(id)),
+        });
+        let Err(failure) = passed_on else { return !is_watch };
+        let asking = Asking { kind, hop: self.hop };
+        self.recipient(id)
+            .send(refusal(self.node, (&client(), asking), failure));
+        true
+    }
+
+    fn recipient(&self, request: RequestId) -> Recipient {
+        Recipient::Queue(self.queue.clone(), request)
+    }
+
+    /// Checks the permissions and the rate limits of a client. Each request is a call of its own.
+    fn admit(&self, login: &Login, mut request: Request) -> Result<Admitted, Failure> {
+        // Only nodes name the author of a write.
+        if let Request::Write(command) = &mut request {
+            command.set_author(None);
+        }
+        let admitted = Admitted::new(login.grants(), request, &self.connection.shared.context.limits);
+        let admitted = admitted.inspect_err(|failure| audit::note_denial(&login.client(), failure))?;
+        match login.meter() {
+            None => Ok(admitted),
+            Some(meter) => meter.admit(admitted),
+        }
+    }
+
+    /// Accepts the request of a node. While authentication is enabled, it must be one that nodes forward, or
+    /// ask for the status, or for a backup that repairs the node.
+    fn forwarded(&self, request: Request) -> Result<Admitted, Failure> {
+        let is_forwardable = matches!(
+            request,
+            Request::Status
+                | Request::Roster(_)
+                | Request::Write(_)
+                | Request::Member(_)
+                | Request::RaiseClusterVersion
+                | Request::Backup(BackupRequest::Begin | BackupRequest::Continue(_))
+                | Request::Scrub(ScrubCommand::Start)
+        );
+        let context = &self.connection.shared.context;
+        match is_forwardable {
+            true => Admitted::unchecked(request),
+            false if !context.users.is_enabled() => Admitted::new(None, request, &context.limits),
+            false => Err(Failure::new(
+                ErrorCode::PermissionDenied,
+                "nodes do not forward this request: connect as a client",
+            )),
+        }
+    }
+
+    /// Serves a request about users or the load in a task of its own, because it can wait for a hash or a sample.
+    fn manage(&self, login: Option<Login>, request: RequestId, auth: AuthRequest, timeout: Duration) {
+        let client = login.as_ref().map(Login::client).unwrap_or_default();
+        let (node, recipient) = (self.node.for_client(client), self.recipient(request));
+        let (kind, hop) = (RequestKind::Status, self.hop);
+        tokio::spawn(async move {
+            recipient.send(match managed(&node, login, auth, timeout).await {
+                Ok((header, answer)) => Response {
+                    header,
+                    outcome: Ok(Answer::Auth(Box::new(answer))),
+                },
+                Err(failure) => refusal(&node, (node.client(), Asking { kind, hop }), failure),
+            });
+        });
+    }
+}
+
+/// Without a `login` it is the request of another node for the load.
+async fn managed(
+    node: &NodeHandle,
+    login: Option<Login>,
+    request: AuthRequest,
+    timeout: Duration,
+) -> Result<(Header, AuthAnswer), Failure> {
+    match (request, login) {
+        (AuthRequest::Top(grouping), login) => {
+            let guard = login
+                .map(|login| Admitted::administrator(login.grants()))
+                .transpose()?;
+            let (header, top) = node.top(grouping, guard, LONGEST_TIMEOUT).await?;
+            Ok((header, AuthAnswer::Top(Box::new(top))))
+        }
+        (request, Some(login)) => login.manage(&node.with_timeout(timeout), request).await,
+        (_, None) => unreachable!("nodes ask only for the load"),
+    }
+}
+
+/// Counts a request that does not reach the node, and returns its answer.
+fn refusal(node: &NodeHandle, (client, asking): (&Client, Asking), failure: Failure) -> Response {
+    let state = node.state();
+    state.refusals.count_of(asking, failure.code);
+    if asking.hop == Hop::First {
+        state.users.load.refused(client);
+    }
+    Response {
+        header: state.header(),
+        outcome: Err(failure),
+    }
+}
