@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Counts the instructions of the five hottest operations with callgrind, and compares them with bench/instructions.baseline.
-# Wall time is noisy on a shared machine, while instruction counts differ by less than 0.1 %. Fails if a count grew by more than
-# the tolerance.
+# Counts with callgrind the instructions of a real server for a put, a get and a renewal in each protocol, and compares them with
+# bench/instructions.baseline. Wall time is noisy on a shared machine, while these counts hardly vary. Fails if a count grew by
+# more than the tolerance.
 #
 # Usage: bench/instructions.sh             compare
 #        bench/instructions.sh --update    write the baseline; a commit that raises it gives the reason
@@ -9,29 +9,38 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# Name and number of repetitions. The difference to a single run excludes the cost of the preparation.
-operations="decode_put:2000 decode_append:200 commit_batch:200 store_apply:4000 node_put:100"
 baseline=bench/instructions.baseline
 tolerance=${TOLERANCE:-3}
+calls=1000
 
 command -v valgrind >/dev/null || { echo "valgrind is not installed" >&2; exit 2; }
-cargo build --profile dist --quiet --package raftkv-bench --bin instructions
-program=${CARGO_TARGET_DIR:-target}/dist/instructions
+cargo build --release --quiet --bin server --bin instructions
+programs=${CARGO_TARGET_DIR:-target}/release
 work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+port=$((20000 + $$ % 5000 * 2))
+native=127.0.0.1:$port http=127.0.0.1:$((port + 1))
+valgrind --tool=callgrind --callgrind-out-file="$work/out" --vgdb-prefix="$work/vgdb" "$programs/server" \
+    --id node1 --listen "$native" --http "$http" --data-dir "$work/data" --threads 1 2>"$work/messages" &
+server=$!
+trap 'kill -9 $server; wait $server 2>/dev/null || true; rm -rf "$work"' EXIT
+curl -fs --retry 120 --retry-all-errors --retry-delay 1 -o /dev/null "http://$http/readyz" || { cat "$work/messages" >&2; exit 1; }
 
-# Returns the number of instructions of a run that repeats an operation $2 times.
+# Returns the instructions since the last count, after $3 further calls.
 total() {
-    valgrind --tool=callgrind --callgrind-out-file="$work/out" "$program" "$1" "$2" 2>"$work/messages" ||
-        { cat "$work/messages" >&2; return 1; }
-    sed -n 's/^\(summary\|totals\): //p' "$work/out" | head -n 1
+    "$programs/instructions" "$@" "$native" "$http"
+    vgdb --vgdb-prefix="$work/vgdb" --pid=$server dump >/dev/null 2>&1
+    sed -n 's/^\(summary\|totals\): //p' "$work"/out.* | head -n 1
+    rm "$work"/out.*
 }
 
-for operation in $operations; do
-    name=${operation%:*} count=${operation#*:}
-    once=$(total "$name" 1)
-    often=$(total "$name" $((count + 1)))
-    echo "$name $(((often - once) / count))" | tee -a "$work/counted"
+for protocol in native http etcd; do
+    for call in put get renewal; do
+        total $protocol $call 100 >/dev/null
+        # The difference excludes the cost of the preparation.
+        once=$(total $protocol $call 1)
+        often=$(total $protocol $call $((calls + 1)))
+        echo "${protocol}_$call $(((often - once) / calls))" | tee -a "$work/counted"
+    done
 done
 
 if [ "${1:-}" = --update ]; then

@@ -24,13 +24,12 @@ type store string
 const (
 	raftkv store = "raftkv"
 	etcd   store = "etcd"
+	// Another build of raftkv.
+	former store = "former"
 )
 
 func (s store) directory() string {
-	if s == raftkv {
-		return *raftkvBin
-	}
-	return *etcdBin
+	return *map[store]*string{raftkv: raftkvBin, etcd: etcdBin, former: formerBin}[s]
 }
 
 // A node is one server process.
@@ -41,6 +40,8 @@ type node struct {
 	// The address at which the other nodes reach this one: that of the link, if there is one.
 	advertised string
 	link       *link
+	// nil without TLS.
+	tls *authority
 }
 
 // A cluster is a set of nodes with a client of their leader.
@@ -55,6 +56,7 @@ type cluster struct {
 	// The end of the previous load.
 	idleSince     time.Time
 	hasNativeKeys bool
+	isWarm        bool
 	// The quiet client of a flood also opens new connections.
 	isShortOfConnections bool
 	// The quiet client of a flood also takes a lock with a new lease.
@@ -78,25 +80,28 @@ func freeAddress() string {
 func newNode(store store, number int, setup *setup) *node {
 	n := &node{name: fmt.Sprintf("%s-%d", store, number), client: freeAddress(), peer: freeAddress()}
 	n.advertised = n.peer
+	if setup.hasTLS {
+		n.tls = certificates()
+	}
 	if setup.roundTrip > 0 {
 		n.link = newLink(n.peer, setup.roundTrip)
 		n.advertised = n.link.Addr().String()
 	}
 	// The default of both stores is 1 s.
 	election := int(math.Max(1000, 5*ms(setup.roundTrip)))
-	if store == raftkv {
-		n.command = []string{filepath.Join(*raftkvBin, "server"), "--id", n.name, "--http", n.client, "--listen", n.peer,
+	if store != etcd {
+		n.command = []string{filepath.Join(store.directory(), "server"), "--id", n.name, "--http", n.client, "--listen", n.peer,
 			"--advertise", n.advertised, "--election-timeout-ms", fmt.Sprint(election),
 			// The time for a request grows with the election timeout, as in etcd.
 			"--request-timeout-ms", fmt.Sprint(3000 + 2*election)}
 	} else {
 		n.command = []string{filepath.Join(*etcdBin, "etcd"), "--name", n.name, "--log-level", "error",
-			"--listen-client-urls", "http://" + n.client, "--advertise-client-urls", "http://" + n.client,
+			"--listen-client-urls", n.url(), "--advertise-client-urls", n.url(),
 			"--listen-peer-urls", "http://" + n.peer, "--initial-advertise-peer-urls", "http://" + n.advertised,
 			"--election-timeout", fmt.Sprint(election), "--heartbeat-interval", fmt.Sprint(election / 10),
 			"--quota-backend-bytes", fmt.Sprint(int64(64) << 30)}
 	}
-	n.command = append(n.command, "--data-dir", inWork(n.name))
+	n.command = append(append(n.command, n.tls.serverFlags(store)...), "--data-dir", inWork(n.name))
 	return n
 }
 
@@ -210,12 +215,28 @@ func (n *node) waitFor(path, text string) {
 	}
 }
 
+func (n *node) url() string {
+	if n.tls != nil {
+		return "https://" + n.client
+	}
+	return "http://" + n.client
+}
+
 // connect returns a client with a connection of its own.
-func (n *node) connect() *clientv3.Client { return must(clientv3.NewFromURL(n.client)) }
+func (n *node) connect() *clientv3.Client {
+	if n.tls != nil {
+		return must(clientv3.New(clientv3.Config{Endpoints: []string{n.url()}, TLS: n.tls.client}))
+	}
+	return must(clientv3.NewFromURL(n.client))
+}
 
 // page returns the body of an HTTP response, or nothing.
 func (n *node) page(path string) string {
-	response, err := http.Get("http://" + n.client + path)
+	client := http.DefaultClient
+	if n.tls != nil {
+		client = n.tls.pages
+	}
+	response, err := client.Get(n.url() + path)
 	if err != nil {
 		return ""
 	}

@@ -32,8 +32,6 @@ func distance(c *cluster) {
 	}{{"the leader", c.leader}, {"a follower", c.follower()}} {
 		client := at.node.connect()
 		defer client.Close()
-		// The first write opens the connection to the leader.
-		check(keys.putBy(client, 0))
 		name := fmt.Sprintf(" at %s, %v between nodes, syncs of %v", at.role, *roundTrip, *syncDelay)
 		c.paced("get"+name, scaled(12), func(i int) error { return keys.readBy(client, i) })
 		c.paced("put"+name, scaled(12), func(i int) error { return keys.putBy(client, i) })

@@ -20,6 +20,8 @@ import (
 var (
 	raftkvBin = flag.String("raftkv", "", "directory with the programs server and kvctl; empty: only etcd")
 	etcdBin   = flag.String("etcd", "", "directory with the program etcd; empty: only raftkv")
+	formerBin = flag.String("former", "", "directory with the program server of another build of raftkv, for a third column")
+	valkey    = flag.String("valkey", "", "the program valkey-server, for the load native; kvbench then needs the feature redis")
 	work      = flag.String("work", "", "empty directory for data and logs")
 	rounds    = flag.Int("rounds", 3, "repetitions of each load")
 	objects   = flag.Int("objects", 200000, "number of pods")
@@ -45,6 +47,7 @@ type setup struct {
 	fewer int
 	// Delays between the nodes, and before each sync.
 	roundTrip, sync time.Duration
+	hasTLS          bool
 }
 
 var (
@@ -52,6 +55,7 @@ var (
 	withRandom    = &setup{nodes: 1, value: randomBytes, fewer: 4}
 	oneNode       = &setup{nodes: 1}
 	threeNodes    = &setup{nodes: 3}
+	withTLS       = &setup{nodes: 3, hasTLS: true}
 	// The flags give its delays.
 	threeZones = &setup{nodes: 3}
 	farApart   = &setup{nodes: 3, roundTrip: 900 * time.Millisecond}
@@ -95,9 +99,12 @@ var loads = []load{
 	{"connections", oneNode, 0, connections, "20,000 connections with one watch each"},
 	{"idle-lease", oneNode, 0, idleLease, "syncs for one idle lease"},
 	{"leases", oneNode, inSummary, leases, "2,000 renewals per second on 200 streams; 100 clients in a closed loop"},
-	{"native", threeNodes, inSummary, native, "puts and gets of kvbench with 256 clients, in the protocol of each store"},
+	{"native", threeNodes, inSummary, native, "puts and gets of kvbench in the protocol of each store, on 16 to 1,024 connections"},
+	{"watched-key", threeNodes, inSummary, watchedKey, "puts of a quiet client beside 2,000 connections that watch one key"},
 	{"new-watches", threeNodes, inSummary, newWatches, "3,000 new watches on a follower, at once and one after another"},
 	{"calls", threeNodes, inSummary, calls, "puts, gets and update transactions of 256 bytes by 1,000 clients at all nodes"},
+	{"native-tls", withTLS, inSummary, nativeWithTLS, "puts and gets of kvbench with TLS and a connection for each client; raftkv only"},
+	{"reconnects", withTLS, inSummary, reconnects, "puts of a quiet client while 2,000 clients connect at once with TLS"},
 	{"distance", threeZones, inSummary, distance, "gets and puts of 64 callers with pauses, over slow links and syncs"},
 	{"far", farApart, inSummary, farFollower, "a put at a follower with 900 ms between the nodes"},
 }
@@ -105,6 +112,10 @@ var loads = []load{
 func main() {
 	if len(os.Args) > 1 && os.Args[1] == "floods" {
 		floodsMain(os.Args[2:])
+		return
+	}
+	if len(os.Args) > 1 && os.Args[1] == "crowd" {
+		crowdMain(os.Args[2:])
 		return
 	}
 	flag.Usage = usage
@@ -140,7 +151,7 @@ func chooseLoads() (chosen []load) {
 		if *summary && flag.NArg() == 0 && l.traits&inSummary == 0 {
 			continue
 		}
-		if l.name == "native" {
+		if l.name == "native" || l.name == "watched-key" || l.setup == withTLS {
 			checkKvbench()
 		}
 		chosen = append(chosen, l)
@@ -182,7 +193,7 @@ func choose[T interface{ label() string }](kind string, all []T, names []string,
 // runTogether runs loads that have the same setup.
 func runTogether(same []load) {
 	var clusters []*cluster
-	for _, store := range []store{raftkv, etcd} {
+	for _, store := range []store{raftkv, etcd, former} {
 		if store.directory() != "" {
 			c := startCluster(store, same[0].setup)
 			defer c.remove()

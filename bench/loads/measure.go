@@ -5,6 +5,7 @@ import (
 	"log"
 	"math"
 	"sort"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -148,7 +149,7 @@ func (c *cluster) measure(name string, body func(*cost)) *cost {
 	m.cpu, m.threads = c.cpu()-cpu, c.leader.threadTimes()
 	for thread := range m.threads {
 		m.threads[thread] -= threadsBefore[thread]
-		if *threads && c.store == raftkv && m.threads[thread]*30 > m.cpu {
+		if *threads && c.store != etcd && m.threads[thread]*30 > m.cpu {
 			m.report("thread "+thread+", µs for each", m.each(ms(m.threads[thread])*1e3))
 		}
 	}
@@ -229,23 +230,39 @@ func format(value float64) string {
 func printTable() {
 	tableLock.Lock()
 	defer tableLock.Unlock()
-	fmt.Printf("| median of %d, %s pods of %s to %s KB | raftkv | etcd | ratio |\n|---|---|---|---|\n",
+	rivals := []store{etcd}
+	if *formerBin != "" {
+		rivals = append(rivals, former)
+	}
+	fmt.Printf("| median of %d, %s pods of %s to %s KB | raftkv |",
 		*rounds, grouped(*objects), format(float64(*minBytes)/kb), format(float64(*maxBytes)/kb))
+	for _, rival := range rivals {
+		fmt.Printf(" %s | ratio |", rival)
+	}
+	fmt.Printf("\n|---|---|%s\n", strings.Repeat("---|---|", len(rivals)))
 	for _, row := range rows {
 		if *summary && !headlines[row] {
 			continue
 		}
-		var cells [3]string
-		var medians [2]float64
-		for i, store := range []store{raftkv, etcd} {
-			if values := figures[row][store]; len(values) > 0 {
-				medians[i] = quantile(values, 0.5)
-				cells[i] = format(medians[i])
+		own, ownCell := medianOf(figures[row][raftkv])
+		fmt.Printf("| %s | %s |", row, ownCell)
+		for _, rival := range rivals {
+			theirs, cell := medianOf(figures[row][rival])
+			ratio := ""
+			if ownCell != "" && theirs > 0 {
+				ratio = format(own / theirs)
 			}
+			fmt.Printf(" %s | %s |", cell, ratio)
 		}
-		if cells[0] != "" && medians[1] > 0 {
-			cells[2] = format(medians[0] / medians[1])
-		}
-		fmt.Printf("| %s | %s | %s | %s |\n", row, cells[0], cells[1], cells[2])
+		fmt.Println()
 	}
+}
+
+// medianOf also returns the text of its cell, which is empty without values.
+func medianOf(values []float64) (float64, string) {
+	if len(values) == 0 {
+		return 0, ""
+	}
+	median := quantile(values, 0.5)
+	return median, format(median)
 }

@@ -84,7 +84,7 @@ func backup(c *cluster) {
 	m := c.measure("backup", func(m *cost) {
 		defer m.beside.repeat(20*time.Millisecond, c.pods.writeAny)()
 		m.calls.time(func() error {
-			if c.store == raftkv {
+			if c.store != etcd {
 				return c.kvctl(&received, "backup", "-")
 			}
 			snapshot, err := c.Snapshot(ctx)

@@ -75,7 +75,12 @@ func update(c *cluster) {
 	headline(memory)
 }
 
+// A young node also writes zeros for its first segments of the log, so updates that are not measured precede the first round.
 func updateRandom(c *cluster) {
+	if !c.isWarm {
+		prepare(scaled(100000), c.pods.writeAny)
+		c.isWarm = true
+	}
 	_, _, written, _ := measureUpdates(c, "update, random bytes")
 	headline(written)
 }

@@ -1,8 +1,7 @@
 //! How much does each step of a request cost?
 //!
 //! This library contains the operations that determine the cost of a request, one by one, for
-//! `benches/micro.rs` (time) and `src/bin/instructions.rs` (instructions). The README.md of this folder has
-//! the results, and describes how to run both.
+//! `benches/micro.rs`. The README.md of this folder describes how to run it.
 //!
 //! | file | operations |
 //! |---|---|
@@ -29,7 +28,7 @@ pub type Make = fn() -> Operation;
 /// Number of entries in a batch: about as many as wait at a leader under 256 clients.
 pub const BATCH: usize = 64;
 
-/// Operations that only compute, by name. Instruction counts of disk operations mean nothing.
+/// Operations that only compute, by name.
 pub const COUNTED: [(&str, Make); 8] = [
     ("encode_put", frames::encode_put),
     ("decode_put", frames::decode_put),
