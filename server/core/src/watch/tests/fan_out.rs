@@ -192,10 +192,9 @@ fn r133_equal_watches_share_a_large_part_and_a_stalled_client_leaves_room_for_an
     write_much(&mut world);
     world.read_all();
     assert!(others.iter().all(|id| world.clients[id].events == 20));
-    assert_eq!(
-        world.clients.values().filter(|client| client.events > 0).count(),
-        44
-    );
+    // Three parts of the stalled client fit into the budget.
+    let served = world.clients.values().filter(|client| client.events > 0);
+    assert_eq!(served.count(), others.len() + 3);
 }
 
 #[test]
