@@ -36,9 +36,6 @@ const WRITTEN_FOR_EACH: u64 = 4;
 pub(crate) const LEAST_DELETED_BYTES: u64 = 256 << 10;
 const MOST_DELETED_BYTES: u64 = 1 << 30;
 
-/// Deletes leave this fraction of the reserve to the log and to the last flush.
-const LAST_OF_RESERVE: u64 = 8;
-
 /// Disk space that the delete of some keys takes until the next merge: for its events, its tombstones and their index.
 pub(crate) fn deleted_bytes((count, key_bytes): (u64, u64)) -> u64 {
     45 * count + key_bytes * 5 / 2
@@ -311,14 +308,7 @@ impl Space {
         (self.reserve_bytes > 0 && room < MOST_DELETED_BYTES).then_some(room.max(LEAST_DELETED_BYTES))
     }
 
-    /// Returns whether further deletes would fill the disk, because no merge fits that frees their space. Only another program
-    /// or a release without the reserve for merges leaves so little.
-    pub(crate) fn is_too_full_to_delete(&self) -> bool {
-        let free_bytes = self.free_bytes.saturating_sub(self.spent_bytes);
-        free_bytes < (self.reserve_bytes / LAST_OF_RESERVE).min(self.merge_bytes)
-    }
-
-    /// The room for the [`deleted_bytes`] of one lease, whose keys have a second row. Nothing can refuse its end, and the disk can be full then.
+    /// The same for the keys of one lease, which have a second row. Nothing can refuse its end, and the disk can be full then.
     pub(crate) fn most_leased_bytes(&self) -> u64 {
         (self.reserve_bytes.max(self.free_bytes / 8) / 3).max(LEAST_DELETED_BYTES)
     }

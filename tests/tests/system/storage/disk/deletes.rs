@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
-use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, eventually, incompressible, ok, wait_for};
+use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, incompressible, ok, wait_for};
 
 use serde_json::json;
 
@@ -190,38 +190,6 @@ fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
             .ok_or(format!("{bytes:?}"))
     });
     assert_never_stopped(cluster.node(0));
-}
-
-#[test]
-fn deletes_are_refused_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
-    let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
-    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
-        return;
-    };
-    cluster.start_all();
-    cluster.wait_until_ready();
-    let keys = random_keys(24_000, 900);
-    for keys in keys.chunks(100) {
-        eventually("room for a put", || for_each(&cluster, keys, put_empty));
-    }
-    // History frees its space on a full disk, and the other program takes that too.
-    leave_mib(&disk, 30);
-    let delete = |keys: &[String]| for_each(&cluster, keys, |key| json!({"delete": {"key": key}}));
-    let mut batches = keys.chunks(50);
-    let is_refused = |keys: &&[String]| !delete(keys);
-    wait_for("the end of history", Deadline::seconds(PATIENCE_SECONDS), || {
-        assert!(!batches.next().is_some_and(|keys| is_refused(&keys)));
-        let bytes = cluster.node(0).metric("raftkv_history_bytes");
-        (bytes < Some(8e6)).then_some(()).ok_or(format!("{bytes:?}"))
-    });
-    let other = leave_mib(&disk, 8);
-    let refused = Vec::from_iter(batches.filter(is_refused));
-    assert!(!refused.is_empty());
-    assert_never_stopped(cluster.node(0));
-    std::fs::remove_file(other).unwrap();
-    for keys in refused {
-        eventually("room for a delete", || delete(keys));
-    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ pub(super) fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite
     }
 }
 
-/// Refuses the transactions without a put that name more keys than the disk can delete, and all deletes that would fill it.
+/// Refuses the transactions without a put that name more keys than the disk can delete.
 fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
     if batch.is_empty() || core.space.most_deleted_bytes().is_none() {
         return;
@@ -37,9 +37,10 @@ fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Ou
     let is_too_large = |write: &mut WaitingWrite| {
         let encoded = write.command.encoded();
         let needed = encoded.len() as u64 + deleted_bytes((0, encoded.len() as u64));
-        let lacks_room =
-            space.is_too_full_to_delete() || space.most_deleted_bytes().is_some_and(|most| needed > most);
-        lacks_room && can_delete(encoded) && !write.command.only_reads() && !write.command.grows_the_store()
+        space.most_deleted_bytes().is_some_and(|most| needed > most)
+            && is_transaction(encoded)
+            && !write.command.only_reads()
+            && !write.command.grows_the_store()
     };
     for write in batch.extract_if(.., is_too_large) {
         out.answer(
@@ -52,13 +53,10 @@ fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Ou
     }
 }
 
-fn can_delete(encoded: &[u8]) -> bool {
+fn is_transaction(encoded: &[u8]) -> bool {
     match decode_command(encoded) {
-        Ok(Command::Once { command, .. }) => can_delete(command),
-        command => matches!(
-            command,
-            Ok(Command::Delete { .. } | Command::Txn(_) | Command::EtcdTxn(_))
-        ),
+        Ok(Command::Once { command, .. }) => is_transaction(command),
+        command => matches!(command, Ok(Command::Txn(_) | Command::EtcdTxn(_))),
     }
 }
 
