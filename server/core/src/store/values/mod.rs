@@ -11,7 +11,7 @@
 //! 253 1 revision (BE) number (BE)     replaced values: revision of the change and number, u64 LE each
 //! 254 number (BE)                     length of the key: u32 LE, key, complete record (`records/record.rs`)
 //! ```
-//! The key of a list of replaced values is its first entry, and the lists are sorted.
+//! The key of a list of replaced values is its first entry, or an earlier one that a snapshot has left out. Each list is sorted.
 //!
 //! # Invariants
 //! - Numbers belong to one node's store, are never reused, and are no part of the replicated state.

@@ -39,7 +39,8 @@ impl OmittedValues {
         if key.starts_with(&REPLACED) {
             let mut list = replaced_in(&key, &row)?;
             list.retain(|(_, number)| !self.0.contains(number));
-            return Ok(list.first().map(|first| (list_key(*first), encode_list(&list))));
+            // Lists overlap, so the key of the first remaining entry could belong after the next row.
+            return Ok((!list.is_empty()).then(|| (key, encode_list(&list))));
         }
         let number = rows::number_of_row(&key).filter(|_| key[0] == VALUES);
         Ok(number
