@@ -22,7 +22,7 @@ use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
 use crate::client::Client;
 use crate::metrics::{MethodName, RequestKind};
-use crate::runtime::{MemoryBudget, Transfer, when_woken, within};
+use crate::runtime::{MemoryBudget, Revocable, Transfer, when_woken, within};
 
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
@@ -300,14 +300,15 @@ async fn begin_stream<R: Outgoing>(
         Err(status) => return reply.refuse(&status),
     };
     let client = session.clone();
-    let mut responses = responses
-        .or_else(move |status| client.clone().end_stream(status))
-        .boxed();
+    let responses = responses.or_else(move |status| client.clone().end_stream(status));
+    let client = session.clone();
+    let refusal = async move { stream::iter([Err(client.rights_ended().await)]).boxed() };
+    let responses = Revocable::new(responses.boxed(), refusal);
     let reached = ending.reached(session.clone());
     let mut ended = Box::pin(async move { when_woken(pin!(reached)).await });
     let responses = stream::poll_fn(move |context| {
         // The check comes last, so that it sees each change of the rules that precedes the response.
-        let response = responses.poll_next_unpin(context);
+        let response = responses.lock().poll_next_unpin(context);
         match ended.as_mut().poll(context) {
             Poll::Ready(status) => Poll::Ready(Some(Err(status))),
             Poll::Pending => response,

@@ -1,6 +1,7 @@
 //! The context of a call: its client, and access to the node.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
-    KeySpan, LeaseId, Limits, NodeId, Request, Revision, RuleSource, Status,
+    KeySpan, LeaseId, Limits, NodeId, Request, RequestId, Revision, RuleSource, Status,
 };
 use tokio::sync::Semaphore;
 
@@ -230,6 +231,15 @@ impl Service {
     }
 }
 
+/// The rights on which a stream or a waiting call depends.
+#[derive(Debug, Default)]
+pub(super) struct CallNeeds {
+    /// The call ends with any of these.
+    all: Needs,
+    /// A stream of watches ends with the last of these.
+    of_watches: BTreeMap<RequestId, Need>,
+}
+
 /// The client of one call.
 #[derive(Clone, Debug)]
 pub(super) struct Session {
@@ -237,7 +247,7 @@ pub(super) struct Session {
     /// The client at the start of the call.
     pub(super) login: Login,
     /// The rights on which a stream or a waiting call depends. Such a call follows the changes of the rules.
-    pub(super) needs: Option<Arc<Mutex<Needs>>>,
+    pub(super) needs: Option<Arc<Mutex<CallNeeds>>>,
     /// The client has sent `hasleader`: it wants an error from a node without a leader.
     pub(super) requires_leader: bool,
 }
@@ -255,7 +265,7 @@ impl Session {
         }
     }
 
-    fn locked_needs(&self) -> Option<MutexGuard<'_, Needs>> {
+    fn locked_needs(&self) -> Option<MutexGuard<'_, CallNeeds>> {
         let needs = self.needs.as_ref()?;
         Some(needs.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -266,8 +276,13 @@ impl Session {
         if let Some(mut needs) = self.locked_needs()
             && let Some(need) = need()
         {
-            needs.add(need);
+            needs.all.add(need);
         }
+    }
+
+    /// The rights that the watches of this stream need.
+    pub(super) fn needs_of_watches<T>(&self, with: impl FnOnce(&mut BTreeMap<RequestId, Need>) -> T) -> T {
+        with(&mut self.locked_needs().expect("a stream has needs").of_watches)
     }
 
     /// Waits until the login ends, or a right on which the call depends, or until the call gets the rate 0.
@@ -275,8 +290,11 @@ impl Session {
         let mut stop = None;
         let goes_on = |login: Login| {
             self.locked_needs().is_none_or(|needs| {
-                stop = login.check_stops(&needs).err();
-                stop.is_none() && login.meets(&needs)
+                stop = login.check_stops(&needs.all).err();
+                let watches = &needs.of_watches;
+                stop.is_none()
+                    && login.meets(&needs.all)
+                    && (watches.is_empty() || watches.values().any(|need| login.continues(need)))
             })
         };
         self.login.clone().lasts_while(goes_on).await;

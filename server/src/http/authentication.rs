@@ -2,7 +2,6 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use axum::Extension;
@@ -17,7 +16,6 @@ use futures_util::stream;
 use hyper::body::Frame;
 use raftkv_protocol::{AuthError, Failure, KeySpan, LoginMethod, RuleSource};
 use raftkv_tls::token::TOKEN_PREFIX;
-use tokio::task::AbortHandle;
 
 use super::answer::{JSON, json_bytes};
 use super::api::Shared;
@@ -25,6 +23,7 @@ use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::{HttpError, Refused};
 use crate::access::{Caller, Grants, Login, NodeAccess, audit};
 use crate::rights::Need;
+use crate::runtime::Revocable;
 
 const USAGE: &str =
     "send one header field `Authorization: Bearer TOKEN`, or the token as the password of Basic";
@@ -202,34 +201,17 @@ pub(super) fn complete(mut response: Response, login: &Login, challenge: Challen
 
 /// A stream that breaks off when the login ends. A regular end would make a listing or backup look complete.
 struct WhileLoggedIn {
-    body: Arc<Mutex<Body>>,
+    body: Revocable<Body>,
     ended: Fuse<BoxFuture<'static, ()>>,
-    /// Frees the body at the end of the login, because nobody polls the stream of a client that does not read.
-    task: AbortHandle,
 }
 
 impl WhileLoggedIn {
     fn new(body: Body, ended: impl Fn() -> BoxFuture<'static, ()>) -> WhileLoggedIn {
-        let body = Arc::new(Mutex::new(body));
-        let (held, end) = (Arc::downgrade(&body), ended());
-        let task = tokio::spawn(async move {
-            end.await;
-            if let Some(body) = held.upgrade() {
-                let rest = Body::from_stream(stream::iter([Err::<Bytes, _>(login_has_ended())]));
-                *body.lock().unwrap_or_else(PoisonError::into_inner) = rest;
-            }
-        });
+        let broken = |()| Body::from_stream(stream::iter([Err::<Bytes, _>(login_has_ended())]));
         WhileLoggedIn {
-            body,
+            body: Revocable::new(body, ended().map(broken)),
             ended: ended().fuse(),
-            task: task.abort_handle(),
         }
-    }
-}
-
-impl Drop for WhileLoggedIn {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 
@@ -246,8 +228,7 @@ impl HttpBody for WhileLoggedIn {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         // The check comes last, so that it sees each change of the rules that precedes the frame.
-        let frame =
-            Pin::new(&mut *self.body.lock().unwrap_or_else(PoisonError::into_inner)).poll_frame(context);
+        let frame = Pin::new(&mut *self.body.lock()).poll_frame(context);
         if self.ended.is_terminated() || self.ended.poll_unpin(context).is_ready() {
             return Poll::Ready(Some(Err(axum::Error::new(login_has_ended()))));
         }

@@ -24,6 +24,7 @@
 //! watch_set.rs       the watches of a connection
 //! memory.rs          budget for requests and responses in flight
 //! futures.rs         cheaper boxes, timers and signals for the path of each request
+//! revocable.rs       frees the streams of clients that have lost their rights
 //! stop.rs            signal and pending work of a graceful stop
 //! slow_log.rs        log lines about slow calls
 //! log_event.rs       log lines about events of the node
@@ -41,6 +42,7 @@ mod occupancy;
 mod pending;
 mod reply_batch;
 mod request_queue;
+mod revocable;
 mod scratch;
 mod slow_log;
 mod stop;
@@ -59,6 +61,7 @@ pub(crate) use node_loop::{NodeLoop, Parts};
 pub(crate) use node_state::{Absence, Leaving};
 pub(crate) use reply_batch::{AnswerQueue, Recipient, ReplyBatch, ReplyBatches, reply_batch};
 pub(crate) use request_queue::Calls;
+pub(crate) use revocable::Revocable;
 pub(crate) use scratch::Scratch;
 pub(crate) use slow_log::SlowLog;
 pub(crate) use stop::{Stop, StopGuard};

@@ -1,7 +1,7 @@
 //! Carries the parts of watches to the threads of the connections, a portion in each turn of their runtime.
 //!
 //! One write can concern thousands of connections, and each costs a system call. If all their tasks were woken at once, the
-//! answers of the node would wait behind them. Parts that queue up meanwhile share the next write of their connection.
+//! answers of the node would wait until they have run. Parts that queue up meanwhile share the next write of their connection.
 
 use std::time::Duration;
 

@@ -75,7 +75,6 @@ pub(super) fn stream(
 struct Watch {
     /// The id that the client knows. It may be used again after a cancellation; a [`RequestId`] never is.
     id: i64,
-    need: Need,
     /// First revision that was not sent; `None`: the watch has not begun, and starts with the next change.
     next: Option<Revision>,
     /// The compacted revision when the watch began. etcd has no previous records for its events.
@@ -314,7 +313,6 @@ impl Watches {
         }
         let watch = Watch {
             id,
-            need,
             next,
             is_announced: announcement.is_some(),
             compacted: self.session.service.node.state().compacted(),
@@ -323,6 +321,7 @@ impl Watches {
             allows_fragments: create.fragment,
         };
         self.active.insert(request, watch);
+        self.session.needs_of_watches(|needs| needs.insert(request, need));
         self.by_id.insert(id, request);
         self.beginning.push_back(request);
         self.unsent
@@ -339,6 +338,7 @@ impl Watches {
         self.set.cancel(request);
         let watch = self.active.remove(&request)?;
         self.by_id.remove(&watch.id);
+        self.session.needs_of_watches(|needs| needs.remove(&request));
         Some(watch)
     }
 

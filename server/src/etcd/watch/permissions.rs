@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use raftkv_etcd::Status;
 use raftkv_etcd::messages::WatchResponse;
 
-use super::{Watches, response};
+use super::{Watch, Watches, response};
 use crate::access::Login;
 use crate::etcd::ending::RIGHTS_CHANGED;
 use crate::etcd::{Result, errors};
@@ -34,15 +34,16 @@ impl Watches {
     /// fails for a client without a name, which then logs in if it can.
     pub(super) async fn end_forbidden(&mut self, login: Option<Login>) -> Result<()> {
         let login = login.ok_or(RIGHTS_CHANGED)?;
-        let forbidden = self
-            .active
-            .iter()
-            .filter(|(_, watch)| !login.continues(&watch.need));
+        let forbidden: Vec<_> = self.session.needs_of_watches(|needs| {
+            let ended = needs.iter().filter(|(_, need)| !login.continues(need));
+            ended
+                .map(|(request, need)| (*request, login.permits(need)))
+                .collect()
+        });
         // The `created` responses have to keep their order.
         let lacks_created = forbidden
-            .clone()
-            .any(|(request, watch)| !watch.is_announced && self.beginning.contains(request));
-        let forbidden: Vec<_> = forbidden.map(|(request, watch)| (*request, watch.id)).collect();
+            .iter()
+            .any(|(request, _)| !self.active[request].is_announced && self.beginning.contains(request));
         if forbidden.is_empty() {
             return Ok(());
         }
@@ -50,9 +51,9 @@ impl Watches {
             return Err(RIGHTS_CHANGED);
         }
         let (header, _) = self.session.service.status().await?;
-        for (request, id) in forbidden {
+        for (request, is_permitted) in forbidden {
             self.await_beginning(request).await?;
-            let Some(watch) = self.remove(request) else {
+            let Some(Watch { id, .. }) = self.remove(request) else {
                 continue;
             };
             self.unsent.retain(|unsent| {
@@ -61,7 +62,7 @@ impl Watches {
             });
             let end = WatchResponse {
                 canceled: true,
-                cancel_reason: match login.permits(&watch.need) {
+                cancel_reason: match is_permitted {
                     true => errors::TOO_MANY_REQUESTS.to_string(),
                     false => cancel_reason(&errors::PERMISSION_DENIED),
                 },

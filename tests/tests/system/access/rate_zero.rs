@@ -166,9 +166,9 @@ fn watches_that_nobody_reads_end_too() {
         stream
     });
     wait_for_watches(&cluster, 2);
-    // The events are larger than the buffers of the sockets.
-    let value = "v".repeat(1 << 20);
-    (0..24).for_each(|_| assert_eq!(cluster.set(0, "k", &value).status, 200));
+    // The events exceed the buffers of the sockets, and the queue of a connection holds several.
+    let value = "v".repeat(100 << 10);
+    (0..160).for_each(|_| assert_eq!(cluster.set(0, "k", &value).status, 200));
     let pending = || node.metric("etcd_debugging_mvcc_pending_events_total");
     eventually("events wait", || pending() > Some(0.0));
 
