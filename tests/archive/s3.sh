@@ -91,11 +91,12 @@ an_outage_and_a_kill_leave_no_gap() {
     [[ $(kvctl archive verify "$url") != *gap* ]] || fail "the archive has a gap"
 }
 
-a_second_archiver_excludes_the_first_and_deletes_old_files() {
+one_of_two_archivers_writes_and_old_files_are_deleted() {
     local oldest
     oldest=$(files full)
     start_archiver third --full-every 500ms --keep 1ms --force
-    eventually has_logged second 'another archiver'
+    # The one that is late with the next file gives way.
+    eventually grep -q 'another archiver' "$work"/{second,third}.log
     stop second
     eventually is_deleted "$oldest"
     prints 'revision*' kvctl set last 1
@@ -180,6 +181,6 @@ start_s3
 start_cluster raftkv 1
 eventually s3 backups --request PUT
 check a_full_backup_is_uploaded_in_parts a_listing_has_several_pages an_outage_and_a_kill_leave_no_gap \
-    a_second_archiver_excludes_the_first_and_deletes_old_files a_lost_file_of_changes_is_repaired \
+    one_of_two_archivers_writes_and_old_files_are_deleted a_lost_file_of_changes_is_repaired \
     checksums_are_accepted a_clear_archive_goes_on_encrypted \
     the_manual_recovers_deleted_and_overwritten_files_with_object_lock wrong_settings_are_named
