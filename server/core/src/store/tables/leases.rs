@@ -3,6 +3,7 @@
 //! Memory holds all leases and, in packed form, all attachments of keys. The attachments are always exact, because each write
 //! of a key sets or clears its lease. Ending a lease therefore needs no lookup of its keys' records.
 
+mod attached;
 mod commands;
 mod packed_keys;
 
@@ -14,6 +15,7 @@ use raftkv_protocol::internal::{ArchivedLease, LEASES_PER_PAGE, LeasePage};
 use raftkv_protocol::{LeaseId, Owner};
 use raftkv_raft::simulation::{mark, mutant, planted};
 
+use self::attached::{Attached, Slot};
 pub(in crate::store) use self::packed_keys::PackedKeys;
 use super::shares::Shares;
 use super::{ChangedRows, SHORT_KEY, Table};
@@ -127,8 +129,7 @@ pub(in crate::store) struct Leases {
     attached_bytes: usize,
     due: BTreeSet<(u64, LeaseId)>,
     keys: BTreeMap<LeaseId, KeySet>,
-    /// The id of the lease of each key.
-    attached: PackedKeys<8>,
+    attached: Attached,
     /// The result of [`Leases::attachments`], until the next change.
     listed: OnceLock<Vec<(LeaseId, Key)>>,
     /// Leases granted, renewed or ended since the last freeze.
@@ -136,9 +137,10 @@ pub(in crate::store) struct Leases {
 }
 
 /// The keys of a lease.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 struct KeySet {
     keys: PackedKeys,
+    slot: Slot,
     holder: Option<Owner>,
 }
 
@@ -227,13 +229,13 @@ impl Leases {
     pub(in crate::store) fn size_of(&self, id: Option<LeaseId>) -> (u64, u64) {
         match id {
             Some(id) => (self.key_count(id) as u64, self.key_bytes(id)),
-            None => (self.attached.len() as u64, self.attached.key_bytes()),
+            None => self.attached.size(),
         }
     }
 
     /// The lease that a key is attached to.
     pub(in crate::store) fn lease_of(&self, key: &[u8]) -> Option<LeaseId> {
-        self.attached.get(key).map(u64::from_le_bytes).map(LeaseId)
+        self.attached.get(key)
     }
 
     /// Grants a lease, or changes the times of an existing one. Its caller must stay the same.
@@ -258,7 +260,9 @@ impl Leases {
             self.owned.remove(lease.holder(id), 1);
         }
         self.changed.insert(id);
-        let set = self.keys.remove(&id).unwrap_or_default();
+        let Some(set) = self.keys.remove(&id) else {
+            return PackedKeys::default();
+        };
         self.charge(set.holder, set.memory_bytes(), 0);
         set.keys
     }
@@ -278,11 +282,12 @@ impl Leases {
 
     /// Attaches a key that has no lease, as part of a write of the key.
     pub(in crate::store) fn attach(&mut self, key: &[u8], id: LeaseId) {
-        self.attached.insert(key, id.0.to_le_bytes());
         let set = self.keys.entry(id).or_insert_with(|| KeySet {
             holder: self.table.get(&id).and_then(|lease| lease.holder(id)),
-            ..KeySet::default()
+            keys: PackedKeys::default(),
+            slot: self.attached.open(id),
         });
+        self.attached.insert(key, set.slot);
         let before = set.memory_bytes();
         set.keys.insert(key, []);
         let (holder, after) = (set.holder, set.memory_bytes());
@@ -295,7 +300,7 @@ impl Leases {
         if self.attached.is_empty() || mutant("key_stays_on_its_former_lease") {
             return;
         }
-        let Some(id) = self.attached.remove(key).map(u64::from_le_bytes).map(LeaseId) else {
+        let Some(id) = self.attached.remove(key) else {
             return;
         };
         if let Some(set) = self.keys.get_mut(&id) {
@@ -405,14 +410,14 @@ mod tests {
         assert!(StoredLease::decode(&[2; 25]).is_err() && StoredLease::decode(&[]).is_err());
     }
 
-    /// The first kind of keys must take 31 bytes at most, so that 10 million of them fit into 300 MiB.
+    /// The first kind of keys must take 18 bytes at most, so that a node with 10 million of them starts in 300 MiB.
     #[test]
     fn attached_keys_take_about_the_memory_that_is_charged() {
         const KEYS: u64 = 20_000;
         let numbered = |number: u64| format!("{number:0100}");
         let scattered = |number: u64| numbered(number * 7919 % KEYS);
         let random = |number: u64| format!("session/{:032x}", fastrand::Rng::with_seed(number).u128(..));
-        let kinds: [(&dyn Fn(u64) -> String, u64); 3] = [(&numbered, 31), (&scattered, 31), (&random, 90)];
+        let kinds: [(&dyn Fn(u64) -> String, u64); 3] = [(&numbered, 18), (&scattered, 24), (&random, 90)];
         for (key, most) in kinds {
             let mut leases = Leases::default();
             let counted = allocation_counter::measure(|| {
