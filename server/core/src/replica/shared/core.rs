@@ -274,6 +274,15 @@ impl Core {
         self.raft.propose(now, proposals)
     }
 
+    /// Returns whether a further entry could fill the disk. Any entry can expire keys, so a leader then proposes no write and
+    /// no tick (R104).
+    pub(crate) fn is_disk_exhausted(&self) -> bool {
+        self.space.lacks_room_for_merges()
+            && self
+                .space
+                .is_exhausted(self.store.memtables_bytes().0, self.store.leased_keys(None))
+    }
+
     pub(crate) fn own(&mut self, now: Time, command: &CheckedCommand) -> Proposal {
         Proposal {
             kind: EntryKind::Command,

@@ -414,10 +414,11 @@ impl Core {
         self.clock.now_us(now).max(self.store.log_time_us())
     }
 
-    /// Time of the next tick; never, unless this node leads and something can expire.
+    /// Time of the next tick; never, unless this node leads, something can expire, and the disk has room for that.
     pub(crate) fn next_tick(&self) -> Time {
         let next_us = self.store.next_deadline_us();
-        let Some(deadline_us) = next_us.filter(|_| self.raft.role() == RoleName::Leader) else {
+        let may_propose = |_: &u64| self.raft.role() == RoleName::Leader && !self.is_disk_exhausted();
+        let Some(deadline_us) = next_us.filter(may_propose) else {
             return Time::NEVER;
         };
         // One entry expires a limited number of items. Each tick for the rest waits until the log is applied,

@@ -8,7 +8,7 @@
 //! | below an eighth | stores no puts |
 //!
 //! Only a merge frees the space of deleted rows. What merges need beyond an eighth of the reserve is added to each of these
-//! limits.
+//! limits. If no merge fits, deletes only take space. The leader then keeps the last eighth by accepting no write at all.
 
 use std::time::Duration;
 
@@ -35,6 +35,9 @@ const WRITTEN_FOR_EACH: u64 = 4;
 /// Space that the delete of a range may always take, and the space that suffices for any delete within the rules.
 pub(crate) const LEAST_DELETED_BYTES: u64 = 256 << 10;
 const MOST_DELETED_BYTES: u64 = 1 << 30;
+
+/// The fraction of the reserve that remains for the log when a disk is exhausted.
+const LAST_OF_RESERVE: u64 = 8;
 
 /// Disk space that the delete of some keys takes until the next merge: for its events, its tombstones and their index.
 pub(crate) fn deleted_bytes((count, key_bytes): (u64, u64)) -> u64 {
@@ -313,6 +316,25 @@ impl Space {
         (self.reserve_bytes.max(self.free_bytes / 8) / 3).max(LEAST_DELETED_BYTES)
     }
 
+    /// Returns whether the tables are too large to be merged on this disk. Only another program, or a release without the
+    /// reserve for merges, leaves so little for long.
+    pub(crate) fn lacks_room_for_merges(&self) -> bool {
+        self.free_bytes < self.merge_bytes
+    }
+
+    /// Returns whether the disk has room for little more than the flush of its memtables and the end of a lease.
+    pub(crate) fn is_exhausted(&self, memtables_bytes: u64, leased_keys: (u64, u64)) -> bool {
+        let needed = self.spent_bytes
+            + deleted_bytes((0, memtables_bytes))
+            + deleted_bytes(leased_keys).min(self.most_leased_bytes());
+        self.lacks_room_for_merges() && self.free_bytes < needed + self.reserve_bytes / LAST_OF_RESERVE
+    }
+
+    /// Counts a write that was accepted without room, until the next measurement.
+    pub(crate) fn note_accepted(&mut self, bytes: u64) {
+        self.spent_bytes += bytes * WRITTEN_FOR_EACH;
+    }
+
     pub(crate) fn note_delete(&mut self, bytes: u64) {
         self.deleting_bytes += bytes;
     }
@@ -428,6 +450,20 @@ mod tests {
         assert_eq!(with_tables(4), (false, [32, 27, 92]));
         assert_eq!(with_tables(64), (false, [92, 4, 92]));
         assert_eq!(with_tables(73), (true, [101, 0, 92]));
+    }
+
+    #[test]
+    fn only_a_disk_without_room_for_merges_is_exhausted_and_it_keeps_the_space_for_accepted_work() {
+        let mut space = Space::new(32 << 20);
+        space.measured(1 << 20);
+        assert!(!space.is_exhausted(1 << 20, (0, 0)), "deletes free their space");
+        space.keep_for_merges(40 << 20);
+        space.measured(9 << 20);
+        assert!(!space.is_exhausted(2 << 20, (0, 0)));
+        assert!(space.is_exhausted(3 << 20, (0, 0)));
+        assert!(space.is_exhausted(2 << 20, (1, 1)));
+        space.note_accepted(1);
+        assert!(space.is_exhausted(2 << 20, (0, 0)));
     }
 
     #[test]

@@ -274,6 +274,8 @@ impl FlushCycle {
             || wanted > Some(self.frozen_through)
             || self.takes_too_much_away(core)
             || (core.space.is_low() && self.log_bytes > 0 && self.is_history_given_up(core))
+            // A flush can take less space than is kept for it.
+            || core.is_disk_exhausted()
             // Only a flush frees the large values that a trim has dropped.
             || (core.space.is_recovering() && core.store.oldest_kept() > self.frozen_oldest);
         if !is_due {

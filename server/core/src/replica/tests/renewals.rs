@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Answer, Command, Force, LeaseId, MemberCommand, Request};
+use raftkv_protocol::{Answer, Command, ErrorCode, Force, LeaseId, MemberCommand, Request};
 
-use super::cluster::{Cluster, config, name, put};
+use super::cluster::{Cluster, code, config, delete, name, put};
 use super::tenure::{granted, lease, write};
 use crate::replica::{Input, Token};
 
@@ -353,4 +353,27 @@ fn a_prolonged_lease_gets_promises_only_after_a_renewal_in_the_log() {
     assert!(is_promised(&mut cluster));
     restart(&mut cluster);
     assert!(remaining_ms(&mut cluster, id) > 9_900);
+}
+
+#[test]
+fn a_leader_with_an_exhausted_disk_proposes_nothing_until_it_has_space() {
+    let (mut cluster, leader, id) = nodes_with_lease(1, 5_000);
+    let measure = |cluster: &mut Cluster, bytes| {
+        let for_merges = 1 << 30;
+        cluster.tell(leader, Input::FreeSpace { bytes, for_merges });
+    };
+    let entries = |cluster: &Cluster| cluster.logged(leader, |_| true);
+    measure(&mut cluster, 1 << 20);
+    cluster.run_for(SECOND);
+    let before = entries(&cluster);
+    for request in [renewal(id), delete("k")] {
+        assert_eq!(code(&cluster.call(leader, request)), Some(ErrorCode::NoSpace));
+    }
+    cluster.run_for(10 * SECOND);
+    assert_eq!(entries(&cluster), before);
+    assert!(lease(&mut cluster, leader, id).is_some());
+    measure(&mut cluster, 100 << 20);
+    cluster.run_for(SECOND);
+    assert!(lease(&mut cluster, leader, id).is_none());
+    assert_eq!(code(&cluster.call(leader, delete("k"))), None);
 }

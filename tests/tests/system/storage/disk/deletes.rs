@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
-use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, incompressible, ok, wait_for};
+use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, eventually, incompressible, ok, wait_for};
 
 use serde_json::json;
 
@@ -190,6 +190,35 @@ fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
             .ok_or(format!("{bytes:?}"))
     });
     assert_never_stopped(cluster.node(0));
+}
+
+#[test]
+fn deletes_are_refused_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
+    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+        return;
+    };
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let keys = random_keys(24_000, 900);
+    for keys in keys.chunks(100) {
+        eventually("room for a put", || for_each(&cluster, keys, put_empty));
+    }
+    // History gives way, and the other program takes that space too.
+    eventually("a short history", || {
+        leave_mib(&disk, 50);
+        cluster.node(0).metric("raftkv_history_bytes") < Some(8e6)
+    });
+    let other = leave_mib(&disk, 16);
+    let delete = |keys: &[String]| for_each(&cluster, keys, |key| json!({"delete": {"key": key}}));
+    let refused = Vec::from_iter(keys.chunks(50).filter(|keys| !delete(keys)));
+    let kept = &refused.first().expect("a refusal")[0];
+    assert_eq!(cluster.get(0, kept).status, 200);
+    assert_never_stopped(cluster.node(0));
+    std::fs::remove_file(other).unwrap();
+    for keys in refused {
+        eventually("room for a delete", || delete(keys));
+    }
 }
 
 #[test]

@@ -23,8 +23,31 @@ pub(super) fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite
     }
     refuse_large_deletes(core, batch, out);
     refuse_large_leases(core, batch, out);
+    refuse_all_if_exhausted(core, batch, out);
     if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
         core.space.note_put();
+    }
+}
+
+/// Refuses all writes before they fill a disk on which no merge can free the space of deleted keys.
+fn refuse_all_if_exhausted(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
+    if !core.space.lacks_room_for_merges() {
+        return;
+    }
+    let lacks_room = |write: &mut WaitingWrite| {
+        if write.command.only_reads() {
+            return false;
+        }
+        let is_exhausted = core.is_disk_exhausted();
+        if !is_exhausted {
+            core.space.note_accepted(write.command.encoded().len() as u64);
+        }
+        is_exhausted
+    };
+    for write in Vec::from_iter(batch.extract_if(.., lacks_room)) {
+        let message = "the disk has no room to merge the tables, so even deletes would fill it; nothing was changed, and \
+            nothing expires. Reads still work. Free disk space, or enlarge the volume";
+        out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, message));
     }
 }
 
