@@ -295,12 +295,18 @@ async fn begin_stream<R: Outgoing>(
     ending: Ending,
     responses: Result<impl Stream<Item = Result<R>> + Send + 'static>,
 ) -> Response {
-    let responses = match session.leader_lost().now_or_never().map_or(responses, Err) {
-        Ok(responses) => responses,
-        Err(status) => return reply.refuse(&status),
-    };
+    let responses = session.leader_lost().now_or_never().map_or(responses, Err);
+    let (responses, permit) =
+        match responses.and_then(|responses| Ok((responses, reply.permit(&session.service)?))) {
+            Ok(permitted) => permitted,
+            Err(status) => return reply.refuse(&status),
+        };
     let client = session.clone();
-    let responses = responses.or_else(move |status| client.clone().end_stream(status));
+    let responses = responses.or_else(move |status| {
+        // The permit ends with these responses.
+        let _held = &permit;
+        client.clone().end_stream(status)
+    });
     let client = session.clone();
     let refusal = async move { stream::iter([Err(client.rights_ended().await)]).boxed() };
     let responses = Revocable::new(responses.boxed(), refusal);
@@ -324,7 +330,7 @@ async fn begin_stream<R: Outgoing>(
         };
     }
     let responses = stream::iter(first).chain(responses);
-    reply.many(responses, &session.service)
+    reply.many(responses)
 }
 
 #[cfg(test)]

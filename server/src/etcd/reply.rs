@@ -261,21 +261,30 @@ impl Reply {
         response
     }
 
+    /// Returns whether the answer is an endless one of the gateway. A renewal is answered at once, and must not fail because
+    /// watches have taken all permits.
+    fn is_endless_json(&self) -> bool {
+        self.encoding == Encoding::Json && self.count.method.method != "LeaseKeepAlive"
+    }
+
+    /// Takes the permit that a stream of responses has to hold, if it needs one.
+    pub(super) fn permit(&self, service: &Service) -> Result<Option<Permit>> {
+        if !self.is_endless_json() {
+            return Ok(None);
+        }
+        let permit = service.settings.endless_answers.try_acquire(service.owner());
+        permit.map(Some).ok_or_else(|| {
+            service.note_refused(RequestKind::Watch, ErrorCode::Overloaded);
+            no_permit()
+        })
+    }
+
     /// Sends `responses` up to the first error. They are produced only as fast as the client reads.
     pub(super) fn many<R: Outgoing>(
         self,
         responses: impl Stream<Item = Result<R>> + Send + Unpin + 'static,
-        service: &Service,
     ) -> Response {
-        let encoding = self.encoding;
-        // A renewal is answered at once, and must not fail because watches have taken all permits.
-        let is_endless_json = encoding == Encoding::Json && self.count.method.method != "LeaseKeepAlive";
-        let permits = Some(&service.settings.endless_answers).filter(|_| is_endless_json);
-        let permit = permits.and_then(|permits| permits.try_acquire(service.owner()));
-        if is_endless_json && permit.is_none() {
-            service.note_refused(RequestKind::Watch, ErrorCode::Overloaded);
-            return self.refuse(&no_permit());
-        }
+        let (encoding, is_endless_json) = (self.encoding, self.is_endless_json());
         let memory = self.memory.clone();
         let style = Style {
             encoding,
@@ -296,7 +305,6 @@ impl Reply {
             responses: Some(responses.boxed()),
             shared: None,
             end: None,
-            _permit: permit,
         };
         let mut response = encoding.success(Body::new(body));
         if is_endless_json && !is_file {
@@ -316,7 +324,6 @@ struct Streamed<S> {
     /// Bytes that follow the last piece.
     shared: Option<Bytes>,
     end: Option<Frame<Bytes>>,
-    _permit: Option<Permit>,
 }
 
 impl<R: Message, S: Stream<Item = Result<(Prepared<R>, Reservation)>> + Unpin> Streamed<S> {
