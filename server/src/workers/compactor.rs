@@ -37,6 +37,8 @@ pub(super) struct Compactor {
     migration: ValueMigration,
     /// Earliest time of the next compaction of all tables.
     not_before: Option<Instant>,
+    /// Earliest time of the next compaction of a level, after one that had no room.
+    level_not_before: Option<Instant>,
 }
 
 impl Compactor {
@@ -49,6 +51,7 @@ impl Compactor {
             has_room: true,
             migration: ValueMigration::default(),
             not_before: None,
+            level_not_before: None,
         }
     }
 
@@ -82,11 +85,19 @@ impl Compactor {
             }
             Err(error) => return Err(error),
         };
-        let is_full = match self.compact_what_is_due(event_queue) {
-            // No data is lost, and a compaction of tombstones can still fit, because it drops more.
-            Err(StoreError::BaseFull { .. }) => true,
-            other => other.map(|()| false)?,
-        };
+        let began = Instant::now();
+        self.level_not_before.take_if(|not_before| *not_before <= began);
+        if self.level_not_before.is_none() {
+            match self.compact_what_is_due(event_queue) {
+                // No data is lost, and a compaction of tombstones can still fit, because it drops more. Each attempt
+                // fills the disk for a moment, so not each flush may cause one.
+                Err(StoreError::BaseFull { .. }) => {
+                    self.level_not_before = Some(Instant::now() + RETRY_AFTER.min(began.elapsed() * 10));
+                }
+                other => other?,
+            }
+        }
+        let is_full = self.level_not_before.is_some();
         let is_full = self.drop_tombstones(event_queue)? == TombstoneCompaction::NoRoom || is_full;
         if is_full {
             self.tell_no_room();
@@ -197,9 +208,7 @@ impl Compactor {
 
     fn tell_no_room(&mut self) {
         if std::mem::take(&mut self.has_room) {
-            tracing::warn!(
-                "not enough disk space for compaction; it will be retried later, and after each flush"
-            );
+            tracing::warn!("not enough disk space for compaction; it will be retried later");
         }
     }
 }
