@@ -10,6 +10,8 @@ use raftkv_protocol::{
 /// following entries handle the rest; the leader proposes ticks for this purpose.
 pub const EXPIRIES_PER_ENTRY: usize = 1000;
 
+pub(super) const KEY_BYTES_PER_EXPIRY: usize = 256;
+
 /// Rules of one cluster version.
 #[derive(Debug)]
 pub(super) struct Rules {
@@ -182,6 +184,11 @@ impl Rules {
         max_examined_bytes: 512 << 20,
         ..Rules::V4
     };
+
+    /// The part of `expiries_per_entry` that the expiry of a key takes. From cluster version 5 on, long keys count for more.
+    pub(super) fn expiry_cost(&self, key: &[u8]) -> usize {
+        1 + usize::from(self.version >= ClusterVersion::V5) * (key.len() / KEY_BYTES_PER_EXPIRY)
+    }
 
     /// Checks the number and the total length of the keys that the ranges of a transaction delete.
     ///

@@ -61,6 +61,8 @@ pub(super) struct Relief {
     report_at: Time,
     /// Earliest time of the next transfer because of this node's disk.
     not_before: Time,
+    /// Whether this node has handed over with an exhausted disk, and has had no room since.
+    has_left_exhausted: bool,
     /// The last probe, and the time of its proposal.
     probe: Option<(EntryId, Time)>,
 }
@@ -73,7 +75,11 @@ impl Relief {
 
     /// Returns whether this node has reported neither a full disk nor stuck work.
     pub(super) fn is_fit(&self, now: Time, node: raft::NodeId) -> bool {
-        !self.rooms.is_low(now, node) && self.waits(now, node).is_none_or(|waits| !waits.is_stuck)
+        !self.rooms.is_low(now, node) && !self.is_stuck(now, node)
+    }
+
+    fn is_stuck(&self, now: Time, node: raft::NodeId) -> bool {
+        self.waits(now, node).is_some_and(|waits| waits.is_stuck)
     }
 
     /// Returns whether this node would do better than a leader whose work has been stuck since that time. The waits
@@ -93,6 +99,15 @@ impl Relief {
         };
         if core.space.is_low()
             && let Some(successor) = successor(&|peer| self.rooms.has_room(now, peer.peer))
+        {
+            return Some((Trouble::NoRoom, successor));
+        }
+        // Reports do not tell a nearly full disk from an exhausted one, so each voter gets one turn.
+        if core.is_disk_exhausted()
+            && !self.has_left_exhausted
+            && let Some(successor) = core
+                .raft
+                .best_successor_of(now, |peer| !self.is_stuck(now, peer.peer))
         {
             return Some((Trouble::NoRoom, successor));
         }
@@ -198,6 +213,7 @@ impl Peers {
 
     /// Transfers leadership if this node leads, it has trouble, and another voter can do better.
     pub(super) fn seek_relief(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        self.relief.has_left_exhausted &= core.space.is_low();
         if !core.could_hand_over() || now < self.relief.not_before || core.raft.transfer_target().is_some() {
             return;
         }
@@ -211,6 +227,7 @@ impl Peers {
                 Trouble::DiskHangs => mark("leader with stuck work hands over"),
             }
             self.relief.not_before = now.after(INTERVAL);
+            self.relief.has_left_exhausted |= core.is_disk_exhausted();
             out.log_event(LogEvent::SeeksRelief { trouble });
         }
     }

@@ -276,11 +276,19 @@ impl Core {
 
     /// Returns whether a further entry could fill the disk. Any entry can expire keys, so a leader then proposes no write and
     /// no tick (R104).
+    pub(crate) fn could_fill_the_disk(&self) -> bool {
+        if !self.space.lacks_room_for_merges() {
+            return false;
+        }
+        let unapplied = self.raft.last().index.distance_from(self.applied());
+        let coming_bytes = self.store.unflushed_bytes() + unapplied * self.store.expiring_bytes_per_entry();
+        self.space
+            .may_be_exhausted(coming_bytes, self.store.leased_keys(None))
+    }
+
+    /// Returns whether that will still hold after the next flush.
     pub(crate) fn is_disk_exhausted(&self) -> bool {
-        self.space.lacks_room_for_merges()
-            && self
-                .space
-                .is_exhausted(self.store.memtables_bytes().0, self.store.leased_keys(None))
+        self.space.is_exhausted(self.store.leased_keys(None))
     }
 
     pub(crate) fn own(&mut self, now: Time, command: &CheckedCommand) -> Proposal {

@@ -417,7 +417,7 @@ impl Core {
     /// Time of the next tick; never, unless this node leads, something can expire, and the disk has room for that.
     pub(crate) fn next_tick(&self) -> Time {
         let next_us = self.store.next_deadline_us();
-        let may_propose = |_: &u64| self.raft.role() == RoleName::Leader && !self.is_disk_exhausted();
+        let may_propose = |_: &u64| self.raft.role() == RoleName::Leader && !self.could_fill_the_disk();
         let Some(deadline_us) = next_us.filter(may_propose) else {
             return Time::NEVER;
         };

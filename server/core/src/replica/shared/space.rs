@@ -8,7 +8,7 @@
 //! | below an eighth | stores no puts |
 //!
 //! Only a merge frees the space of deleted rows. What merges need beyond an eighth of the reserve is added to each of these
-//! limits. If no merge fits, deletes only take space. The leader then keeps the last eighth by accepting no write at all.
+//! limits. If no merge fits, deletes only take space. The leader then keeps the last quarter by accepting no write at all.
 
 use std::time::Duration;
 
@@ -36,8 +36,12 @@ const WRITTEN_FOR_EACH: u64 = 4;
 pub(crate) const LEAST_DELETED_BYTES: u64 = 256 << 10;
 const MOST_DELETED_BYTES: u64 = 1 << 30;
 
-/// The fraction of the reserve that remains for the log when a disk is exhausted.
-const LAST_OF_RESERVE: u64 = 8;
+/// The fraction of the reserve that an exhausted disk keeps for starts and elections, whose entries also expire keys.
+const LAST_OF_RESERVE: u64 = 4;
+
+/// Without room for merges, memtables may take this fraction of the reserve. A merge that fails leaves a quarter of it, and
+/// their flush needs half of that.
+const LAST_MEMTABLES_OF_RESERVE: u64 = 40;
 
 /// Disk space that the delete of some keys takes until the next merge: for its events, its tombstones and their index.
 pub(crate) fn deleted_bytes((count, key_bytes): (u64, u64)) -> u64 {
@@ -259,6 +263,9 @@ impl Space {
     /// Maximum size of the memtables. No measurement shows the space that their rows and the merges of those will need.
     pub(crate) fn most_memtables_bytes(&self) -> u64 {
         let least = (self.reserve_bytes / LEAST_MEMTABLES_OF_RESERVE).max(LEAST_MEMTABLES_BYTES);
+        if self.lacks_room_for_merges() {
+            return (self.reserve_bytes / LAST_MEMTABLES_OF_RESERVE).max(LEAST_DELETED_BYTES);
+        }
         least.max(self.spare_bytes().saturating_sub(self.reserve_bytes) / MEMTABLES_OF_SPARE)
     }
 
@@ -322,16 +329,25 @@ impl Space {
         self.free_bytes < self.merge_bytes
     }
 
-    /// Returns whether the disk has room for little more than the flush of its memtables and the end of a lease.
-    pub(crate) fn is_exhausted(&self, memtables_bytes: u64, leased_keys: (u64, u64)) -> bool {
-        let needed = self.spent_bytes
-            + deleted_bytes((0, memtables_bytes))
-            + deleted_bytes(leased_keys).min(self.most_leased_bytes());
-        self.lacks_room_for_merges() && self.free_bytes < needed + self.reserve_bytes / LAST_OF_RESERVE
+    /// The space for the end of a lease and for the last entries.
+    fn last_bytes(&self, leased_keys: (u64, u64)) -> u64 {
+        deleted_bytes(leased_keys).min(self.most_leased_bytes()) + self.reserve_bytes / LAST_OF_RESERVE
     }
 
-    /// Counts a write that was accepted without room, until the next measurement.
-    pub(crate) fn note_accepted(&mut self, bytes: u64) {
+    /// Returns whether no further entry fits until an operator frees space.
+    pub(crate) fn is_exhausted(&self, leased_keys: (u64, u64)) -> bool {
+        self.lacks_room_for_merges() && self.free_bytes < self.last_bytes(leased_keys)
+    }
+
+    /// Returns whether the disk can be exhausted when the accepted writes and the memtables are flushed.
+    pub(crate) fn may_be_exhausted(&self, unflushed_bytes: u64, leased_keys: (u64, u64)) -> bool {
+        // A key with a time to live or a lease has two rows.
+        let needed = self.spent_bytes + 2 * deleted_bytes((0, unflushed_bytes));
+        self.lacks_room_for_merges() && self.free_bytes < needed + self.last_bytes(leased_keys)
+    }
+
+    /// Counts a write or a flush on a disk without room, until the next measurement.
+    pub(crate) fn note_unmeasured(&mut self, bytes: u64) {
         self.spent_bytes += bytes * WRITTEN_FOR_EACH;
     }
 
@@ -456,14 +472,19 @@ mod tests {
     fn only_a_disk_without_room_for_merges_is_exhausted_and_it_keeps_the_space_for_accepted_work() {
         let mut space = Space::new(32 << 20);
         space.measured(1 << 20);
-        assert!(!space.is_exhausted(1 << 20, (0, 0)), "deletes free their space");
+        assert!(
+            !space.may_be_exhausted(1 << 20, (0, 0)),
+            "deletes free their space"
+        );
         space.keep_for_merges(40 << 20);
-        space.measured(9 << 20);
-        assert!(!space.is_exhausted(2 << 20, (0, 0)));
-        assert!(space.is_exhausted(3 << 20, (0, 0)));
-        assert!(space.is_exhausted(2 << 20, (1, 1)));
-        space.note_accepted(1);
-        assert!(space.is_exhausted(2 << 20, (0, 0)));
+        space.measured(18 << 20);
+        assert_eq!(space.most_memtables_bytes(), (32 << 20) / 40);
+        assert!(!space.may_be_exhausted(2 << 20, (0, 0)));
+        assert!(space.may_be_exhausted(3 << 20, (0, 0)));
+        assert!(space.may_be_exhausted(2 << 20, (1, 1)));
+        assert!(!space.is_exhausted((1, 1)), "the flush decides");
+        space.note_unmeasured(1);
+        assert!(space.may_be_exhausted(2 << 20, (0, 0)));
     }
 
     #[test]

@@ -275,7 +275,7 @@ impl FlushCycle {
             || self.takes_too_much_away(core)
             || (core.space.is_low() && self.log_bytes > 0 && self.is_history_given_up(core))
             // A flush can take less space than is kept for it.
-            || core.is_disk_exhausted()
+            || core.could_fill_the_disk()
             // Only a flush frees the large values that a trim has dropped.
             || (core.space.is_recovering() && core.store.oldest_kept() > self.frozen_oldest);
         if !is_due {
@@ -389,6 +389,9 @@ impl FlushCycle {
             "the memtable that was flushed is the one being flushed"
         );
         self.rate.observe(immutable.size_bytes(), now.since(*since));
+        if core.space.lacks_room_for_merges() {
+            core.space.note_unmeasured(immutable.size_bytes());
+        }
         let applied = immutable.flush_metadata().applied.index;
         self.phase = Phase::Idle;
         self.in_base = applied;
@@ -492,6 +495,11 @@ impl FlushCycle {
         }
         let asked = (core.raft.term(), oldest);
         if self.trim_proposed >= Some(asked) {
+            return;
+        }
+        // The entry would expire keys, whose events need another trim.
+        let is_due = |deadline_us| deadline_us <= core.log_time_now_us(now);
+        if core.could_fill_the_disk() && core.store.next_deadline_us().is_some_and(is_due) {
             return;
         }
         // On a full disk the entry also gives up the changes of the entries that wait before it, such as many expiries.

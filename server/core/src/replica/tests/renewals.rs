@@ -372,8 +372,26 @@ fn a_leader_with_an_exhausted_disk_proposes_nothing_until_it_has_space() {
     cluster.run_for(10 * SECOND);
     assert_eq!(entries(&cluster), before);
     assert!(lease(&mut cluster, leader, id).is_some());
-    measure(&mut cluster, 100 << 20);
+    measure(&mut cluster, 200 << 20);
     cluster.run_for(SECOND);
     assert!(lease(&mut cluster, leader, id).is_none());
     assert_eq!(code(&cluster.call(leader, delete("k"))), None);
+}
+
+#[test]
+fn an_exhausted_leader_hands_over_to_a_nearly_full_voter_but_only_once() {
+    let (mut cluster, first, id) = nodes_with_lease(3, 600_000);
+    let run = |cluster: &mut Cluster, others_mib: u64| {
+        for machine in 0..3 {
+            let bytes = if machine == first { 1 } else { others_mib } << 20;
+            let for_merges = 1 << 30;
+            cluster.tell(machine, Input::FreeSpace { bytes, for_merges });
+        }
+        cluster.run_for(60 * SECOND);
+        cluster.node(first).raft().unwrap().term()
+    };
+    run(&mut cluster, 1000);
+    assert_ne!(cluster.leader(), Some(first));
+    assert_eq!(code(&cluster.call(first, renewal(id))), None);
+    assert_eq!(run(&mut cluster, 1), run(&mut cluster, 1));
 }

@@ -85,7 +85,7 @@ impl Store {
                 let revision = self.next_revision();
                 self.remove(kind::EXPIRED, key.as_bytes(), revision);
                 mark("key expired");
-                *left -= 1;
+                *left = left.saturating_sub(self.rules.expiry_cost(key.as_bytes()));
             } else {
                 mark("deadline of a changed key passed over");
             }
@@ -138,7 +138,7 @@ impl Store {
         let mut expiring = 0;
         for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
             match self.has_deadline(key.as_bytes(), deadline_us) {
-                Some(expires) => expiring += usize::from(expires),
+                Some(expires) => expiring += usize::from(expires) * self.rules.expiry_cost(key.as_bytes()),
                 None => return false,
             }
             if expiring >= self.rules.expiries_per_entry {
@@ -173,7 +173,7 @@ impl Store {
                 return false;
             }
             match self.has_deadline(key.as_bytes(), deadline_us) {
-                Some(expires) => expiring += usize::from(expires),
+                Some(expires) => expiring += usize::from(expires) * self.rules.expiry_cost(key.as_bytes()),
                 None => drop(missing.insert(Bytes::copy_from_slice(key.as_bytes()))),
             }
         }

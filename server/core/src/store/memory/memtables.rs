@@ -214,6 +214,15 @@ impl Memtables {
         immutable + self.active.size_bytes()
     }
 
+    /// The part of [`Memtables::size_bytes`] that is not flushed yet.
+    pub(in crate::store) fn unflushed_bytes(&self) -> u64 {
+        let pending = self
+            .immutable
+            .iter()
+            .filter(|immutable| Some(immutable.number()) > self.flushed);
+        pending.map(|immutable| immutable.size_bytes()).sum::<u64>() + self.active.size_bytes()
+    }
+
     /// Part of the memory that is the bulk of large values, in bytes.
     pub(in crate::store) fn bulk_bytes(&self) -> u64 {
         let immutable = self.immutable.iter().map(|immutable| &immutable.memtable);

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, Condition, ErrorCode, Keys, LeaseId, Lifetime, Limits, MAX_TTL_MS, Op,
-    Previous, Revision, Shape, Txn,
+    Answer, CheckedCommand, ClusterVersion, Command, Condition, ErrorCode, Keys, LeaseId, Lifetime, Limits,
+    MAX_TTL_MS, Op, Previous, Revision, Shape, Txn,
 };
 use raftkv_raft::{EntryKind, Index};
 
@@ -156,6 +156,17 @@ fn expiry_per_entry_is_bounded_and_the_rest_goes_with_the_next_entry() {
     assert_eq!(a.store.next_deadline_us(), Some(1000));
     a.apply(1, &Command::Tick);
     assert_eq!(a.keys().len(), 0);
+}
+
+#[test]
+fn long_keys_expire_in_smaller_portions_from_cluster_version_5_on() {
+    for (version, left) in [(ClusterVersion::V4, 0), (ClusterVersion::V5, 37)] {
+        let mut a = Applier::new();
+        a.raise_to(version);
+        (0..100).for_each(|number| drop(a.put(0, &format!("{number:04000}"), Some(1))));
+        a.apply(1, &Command::Tick);
+        assert_eq!(a.keys().len(), left);
+    }
 }
 
 #[test]

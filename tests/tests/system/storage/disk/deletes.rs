@@ -209,7 +209,7 @@ fn deletes_are_refused_before_they_fill_a_volume_that_has_no_room_for_a_merge() 
         leave_mib(&disk, 50);
         cluster.node(0).metric("raftkv_history_bytes") < Some(8e6)
     });
-    let other = leave_mib(&disk, 16);
+    let other = leave_mib(&disk, 20);
     let delete = |keys: &[String]| for_each(&cluster, keys, |key| json!({"delete": {"key": key}}));
     let refused = Vec::from_iter(keys.chunks(50).filter(|keys| !delete(keys)));
     let kept = &refused.first().expect("a refusal")[0];

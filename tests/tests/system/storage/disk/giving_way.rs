@@ -121,7 +121,7 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
     let stopped = cluster
         .kvctl()
         .run(&["delete", "--prefix", "k/", "--in-portions"]);
-    assert!(stopped.stderr.contains("no room for so many"), "{stopped:?}");
+    assert!(stopped.stderr.contains("the disk has no room"), "{stopped:?}");
     assert!(cluster.node(0).is_running());
 }
 

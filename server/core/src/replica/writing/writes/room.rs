@@ -38,16 +38,26 @@ fn refuse_all_if_exhausted(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: 
         if write.command.only_reads() {
             return false;
         }
-        let is_exhausted = core.is_disk_exhausted();
-        if !is_exhausted {
-            core.space.note_accepted(write.command.encoded().len() as u64);
+        let could_fill = core.could_fill_the_disk();
+        if !could_fill {
+            core.space.note_unmeasured(write.command.encoded().len() as u64);
         }
-        is_exhausted
+        could_fill
     };
-    for write in Vec::from_iter(batch.extract_if(.., lacks_room)) {
-        let message = "the disk has no room to merge the tables, so even deletes would fill it; nothing was changed, and \
-            nothing expires. Reads still work. Free disk space, or enlarge the volume";
-        out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, message));
+    let refused = Vec::from_iter(batch.extract_if(.., lacks_room));
+    let (code, message) = match core.is_disk_exhausted() {
+        true => (
+            ErrorCode::NoSpace,
+            "the disk has no room to merge the tables, so even deletes would fill it; nothing was changed, and nothing \
+             expires. Reads still work. Free disk space, or enlarge the volume",
+        ),
+        false => (
+            ErrorCode::Overloaded,
+            "the disk is tight, and earlier changes are not flushed yet; nothing was proposed, retry",
+        ),
+    };
+    for write in refused {
+        out.answer(write.ticket, core.refusal(code, message));
     }
 }
 
