@@ -377,18 +377,33 @@ fn the_status_with_a_token_shows_a_node_that_cannot_check_it() {
 fn the_fourth_damage_of_a_day_is_left_to_the_operator() {
     let mut scene = Scene::stopped(false);
     scene.cluster.start_all();
-    for round in 0..4 {
+    let is_advice =
+        |reason: &str| reason.contains("3 times within a day") && reason.contains("member replace");
+    let mut repairs = 0;
+    // A snapshot can bring the values inside its tables. Until they have moved out, the removal does no damage.
+    for _ in 0..20 {
         scene.cluster.node_mut(2).kill9();
-        fs::remove_dir_all(scene.base(2).join("values")).expect("the store has values");
+        let base = scene.base(2);
+        let _ = fs::remove_dir_all(base.join("values"));
         scene.cluster.start_node(2);
-        if round < 3 {
-            scene.assert_repaired(2, LARGE_KEYS - 1);
+        let is_ready = wait_for("an outcome", deadline(), || match scene.cluster.node(2).ready() {
+            Err(reason) if is_advice(&reason) => Ok(false),
+            other => other.map(|()| true),
+        });
+        if !is_ready {
+            break;
         }
+        scene.assert_repaired(2, LARGE_KEYS - 1);
+        repairs += u32::from(scene.base(2) != base);
     }
-    wait_for("the advice", deadline(), || match scene.cluster.node(2).ready() {
-        Err(reason) if reason.contains("3 times within a day") && reason.contains("member replace") => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
+    assert_eq!(repairs, 3);
+    assert!(
+        scene
+            .cluster
+            .node(2)
+            .ready()
+            .is_err_and(|reason| is_advice(&reason))
+    );
     // The node still counts for the majority.
     scene.cluster.node_mut(1).kill9();
     scene.put("after", "the limit");
