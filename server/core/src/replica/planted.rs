@@ -108,6 +108,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower stores puts until its disk is full (R104)",
     ),
     (
+        "flush_begins_without_room",
+        "a flush begins although it may fill the disk (R104)",
+    ),
+    (
+        "own_entry_expires_keys_without_room",
+        "a leader with an exhausted disk proposes trims, which expire keys (R104)",
+    ),
+    (
         "stuck_leader_stays",
         "a leader whose worker hangs keeps leading, unless the log is affected",
     ),

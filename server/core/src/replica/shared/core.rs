@@ -9,7 +9,7 @@ use std::time::Duration;
 use raftkv_protocol::{
     Address, CheckedCommand, GroupId, MemberId, NodeId, PeerMessage, RaftBody, RaftMessage,
 };
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{
     self as raft, EntryId, EntryKind, Index, Proposal, ProposeError, Raft, RestoreError, RoleName, Stamp,
     Time,
@@ -258,8 +258,15 @@ impl Core {
     /// Proposes a command of the leader itself.
     ///
     /// # Errors
-    /// Those of the core. Nothing was proposed.
+    /// Those of the core, or the entry would expire keys for which the disk has no room (R104). Nothing was proposed.
     pub(crate) fn propose_own(&mut self, now: Time, command: &CheckedCommand) -> Result<(), ProposeError> {
+        let is_due = |deadline_us| deadline_us <= self.log_time_now_us(now);
+        if self.could_fill_the_disk()
+            && self.store.next_deadline_us().is_some_and(is_due)
+            && !mutant("own_entry_expires_keys_without_room")
+        {
+            return Err(ProposeError::Overloaded { uncommitted_bytes: 0 });
+        }
         let proposal = self.own(now, command);
         self.propose(now, vec![proposal]).map(drop)
     }

@@ -8,7 +8,8 @@
 //! | below an eighth | stores no puts |
 //!
 //! Only a merge frees the space of deleted rows. What merges need beyond an eighth of the reserve is added to each of these
-//! limits. If no merge fits, deletes only take space. The leader then keeps the last quarter by accepting no write at all.
+//! limits. If no merge fits, deletes only take space. The leader then keeps the last quarter by accepting no write at all,
+//! and each node postpones a flush that may not fit.
 
 use std::time::Duration;
 
@@ -46,6 +47,11 @@ const LAST_MEMTABLES_OF_RESERVE: u64 = 40;
 /// Disk space that the delete of some keys takes until the next merge: for its events, its tombstones and their index.
 pub(crate) fn deleted_bytes((count, key_bytes): (u64, u64)) -> u64 {
     45 * count + key_bytes * 5 / 2
+}
+
+/// Estimate for the flush of a memtable with long keys. A key with a time to live or a lease has two rows.
+fn flushed_bytes(memtable_bytes: u64) -> u64 {
+    2 * deleted_bytes((0, memtable_bytes))
 }
 
 /// The before-images of one memtable may take this fraction of the free space beyond the reserve; at least
@@ -314,7 +320,7 @@ impl Space {
     pub(crate) fn most_deleted_bytes(&self) -> Option<u64> {
         let room = self
             .free_bytes
-            .saturating_sub(self.spent_bytes.max(self.deleting_bytes) + self.reserve_bytes / 4);
+            .saturating_sub(self.spent_bytes.max(self.deleting_bytes) + self.reserve_bytes / LAST_OF_RESERVE);
         (self.reserve_bytes > 0 && room < MOST_DELETED_BYTES).then_some(room.max(LEAST_DELETED_BYTES))
     }
 
@@ -341,9 +347,15 @@ impl Space {
 
     /// Returns whether the disk can be exhausted when the accepted writes and the memtables are flushed.
     pub(crate) fn may_be_exhausted(&self, unflushed_bytes: u64, leased_keys: (u64, u64)) -> bool {
-        // A key with a time to live or a lease has two rows.
-        let needed = self.spent_bytes + 2 * deleted_bytes((0, unflushed_bytes));
+        let needed = self.spent_bytes + flushed_bytes(unflushed_bytes);
         self.lacks_room_for_merges() && self.free_bytes < needed + self.last_bytes(leased_keys)
+    }
+
+    /// Returns whether the flush of a memtable has to wait for space. The leader has only estimated its size, and a flush
+    /// that fills the disk stops the node. A small one may use the last quarter, because it frees log and history.
+    pub(crate) fn postpones_flush(&self, memtable_bytes: u64) -> bool {
+        let needed = (2 * flushed_bytes(memtable_bytes)).min(self.reserve_bytes / LAST_OF_RESERVE);
+        self.lacks_room_for_merges() && self.free_bytes < needed
     }
 
     /// Counts a write or a flush on a disk without room, until the next measurement.
@@ -485,6 +497,20 @@ mod tests {
         assert!(!space.is_exhausted((1, 1)), "the flush decides");
         space.note_unmeasured(1);
         assert!(space.may_be_exhausted(2 << 20, (0, 0)));
+    }
+
+    #[test]
+    fn only_a_large_flush_into_the_last_quarter_waits_and_only_without_room_for_merges() {
+        let postpones = |for_merges_mib: u64, free_mib: u64, memtable_kib: u64| {
+            let mut space = Space::new(32 << 20);
+            space.keep_for_merges(for_merges_mib << 20);
+            space.measured(free_mib << 20);
+            space.postpones_flush(memtable_kib << 10)
+        };
+        assert!(postpones(40, 4, 500));
+        assert!(!postpones(40, 4, 400));
+        assert!(!postpones(40, 8, 50_000));
+        assert!(!postpones(0, 4, 500));
     }
 
     #[test]

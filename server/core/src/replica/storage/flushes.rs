@@ -230,9 +230,9 @@ impl FlushCycle {
     /// Returns whether `entry` must wait for the current flush, because the memtables are full or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
-    /// start before its end.
+    /// start before its end. A leader whose flush is postponed proposes little, and applies all of it so that reads work.
     pub(crate) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
-        if core.store.is_within_entry() {
+        if core.store.is_within_entry() || (self.is_postponed(core) && core.raft.role() == RoleName::Leader) {
             return false;
         }
         let is_full =
@@ -345,13 +345,22 @@ impl FlushCycle {
         self.flush_sealed(core, now, out);
     }
 
-    /// Flushes the frozen memtable, once the log holds all of its entries durably.
+    /// Returns whether the frozen memtable waits for disk space.
+    fn is_postponed(&self, core: &Core) -> bool {
+        planted!("flush_begins_without_room" => return false);
+        matches!(&self.phase, Phase::Sealed(immutable) if core.space.postpones_flush(immutable.size_bytes()))
+    }
+
+    /// Flushes the frozen memtable, once the log holds all of its entries durably and the disk has room.
     pub(crate) fn flush_sealed(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         let Phase::Sealed(immutable) = &self.phase else {
             return;
         };
         if immutable.flush_metadata().applied.index > core.raft.persisted_index() {
             mark("flush waits for the log");
+            return;
+        }
+        if self.is_postponed(core) {
             return;
         }
         let immutable = immutable.clone();
@@ -495,11 +504,6 @@ impl FlushCycle {
         }
         let asked = (core.raft.term(), oldest);
         if self.trim_proposed >= Some(asked) {
-            return;
-        }
-        // The entry would expire keys, whose events need another trim.
-        let is_due = |deadline_us| deadline_us <= core.log_time_now_us(now);
-        if core.could_fill_the_disk() && core.store.next_deadline_us().is_some_and(is_due) {
             return;
         }
         // On a full disk the entry also gives up the changes of the entries that wait before it, such as many expiries.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, ErrorCode, Force, LeaseId, MemberCommand, Request};
 
-use super::cluster::{Cluster, code, config, delete, name, put};
+use super::cluster::{Cluster, code, config, delete, name, put, put_with_ttl};
 use super::tenure::{granted, lease, write};
 use crate::replica::{Input, Token};
 
@@ -376,6 +376,27 @@ fn a_leader_with_an_exhausted_disk_proposes_nothing_until_it_has_space() {
     cluster.run_for(SECOND);
     assert!(lease(&mut cluster, leader, id).is_none());
     assert_eq!(code(&cluster.call(leader, delete("k"))), None);
+}
+
+#[test]
+fn no_trim_expires_a_key_on_an_exhausted_disk() {
+    let (mut cluster, leader, _) = nodes_with_lease(1, 600_000);
+    // The deleted value is worth a trim.
+    for request in [
+        put("old", "value"),
+        delete("old"),
+        put_with_ttl("k", "v", Some(1)),
+    ] {
+        assert_eq!(code(&cluster.call(leader, request)), None);
+    }
+    cluster.run_for(AT_ONCE);
+    let mut revision_with = |bytes| {
+        let for_merges = 1 << 30;
+        cluster.tell(leader, Input::FreeSpace { bytes, for_merges });
+        cluster.run_for(SECOND);
+        cluster.node(leader).store().unwrap().revision().0
+    };
+    assert_eq!([revision_with(1 << 20), revision_with(4 << 30)], [4, 5]);
 }
 
 #[test]

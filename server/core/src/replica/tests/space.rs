@@ -387,3 +387,30 @@ fn r104_former_files_are_given_up_below_the_reserve_unless_the_state_is_damaged(
         assert_eq!(outputs.iter().filter(is_request).count(), requests);
     }
 }
+
+#[test]
+fn a_flush_waits_for_room_while_its_leader_serves_reads() {
+    let mut cluster = filled(0, |_| {});
+    let leader = cluster.leader().unwrap();
+    let pending = |cluster: &Cluster| cluster.node(leader).store().unwrap().pending_flushes();
+    let is_seal = |input: &Input| matches!(input, Input::Sealed { .. });
+    cluster.slow_down(leader, is_seal, Duration::from_millis(500));
+    // One memtable is frozen, the next is full, and the last entry waits for it.
+    for key in ["a", "b", "c"] {
+        cluster.ask(leader, put(key, &value(b'x')));
+        cluster.run_for(Duration::from_millis(50));
+    }
+    let measure = |cluster: &mut Cluster, bytes| {
+        let for_merges = 10 * RESERVE;
+        (0..3).for_each(|machine| cluster.tell(machine, Input::FreeSpace { bytes, for_merges }));
+    };
+    // No other voter can take over.
+    (1..3).for_each(|next| cluster.stall_disk((leader + next) % 3));
+    measure(&mut cluster, RESERVE / 5);
+    cluster.run_for(Duration::from_secs(2));
+    assert_eq!((cluster.leader(), pending(&cluster)), (Some(leader), 1));
+    assert!(found(&cluster.call(leader, get("c", Consistency::Linearizable))).is_some());
+    (1..3).for_each(|next| cluster.resume_disk((leader + next) % 3));
+    measure(&mut cluster, 100 * RESERVE);
+    cluster.run_until("the flush", |cluster| pending(cluster) == 0);
+}

@@ -3,7 +3,9 @@
 use std::time::{Duration, Instant};
 
 use raftkv_client::{Client, KeySpan, Revision, WatchEvent, WatchItem};
-use raftkv_harness::{Cluster, Deadline, Links, block_on, delete, eventually, incompressible, ok, wait_for};
+use raftkv_harness::{
+    Cluster, Deadline, Links, block_on, delete, eventually, get, incompressible, ok, wait_for,
+};
 
 use serde_json::json;
 
@@ -221,6 +223,47 @@ fn deletes_do_not_fill_a_volume_that_has_no_room_for_a_merge() {
     for keys in refused {
         eventually("room for a delete", || delete(keys));
     }
+}
+
+#[test]
+fn expiries_wait_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
+    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+        return;
+    };
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let end = Instant::now() + Duration::from_secs(20);
+    let left = || end.saturating_duration_since(Instant::now()).as_secs();
+    let put = |key: &String| json!({"put": {"key": key, "value": "", "ttl_seconds": left().max(1)}});
+    let mut accepted = 0;
+    while accepted < 45 && left() > 5 {
+        accepted += u32::from(for_each(&cluster, &random_keys(150, 3900), put));
+    }
+    leave_mib(&disk, 50);
+    let (mut count, mut changed_at) = (None, end);
+    let keys = || get(&cluster.url(0, "/v1/kv?prefix=&count_only=true")).body["count"].as_u64();
+    wait_for(
+        "the last expiry that fits",
+        Deadline::seconds(2 * PATIENCE_SECONDS),
+        || {
+            assert!(cluster.node(0).is_running(), "{}", cluster.node(0).output_tail());
+            let present = keys();
+            if std::mem::replace(&mut count, present) != present {
+                changed_at = changed_at.max(Instant::now());
+            }
+            let is_quiet = changed_at.elapsed() > Duration::from_secs(3);
+            is_quiet.then_some(()).ok_or(format!("{count:?} keys"))
+        },
+    );
+    assert_never_stopped(cluster.node(0));
+    disk.grow();
+    wait_for("all expiries", Deadline::seconds(PATIENCE_SECONDS), || {
+        let present = keys();
+        (present == Some(0))
+            .then_some(())
+            .ok_or(format!("{present:?} keys"))
+    });
 }
 
 #[test]
