@@ -264,3 +264,26 @@ fn the_measurement_until_an_interrupt_is_reported() {
     assert!(report["operations"].as_u64() > Some(0), "{report}");
     assert_eq!(report["verified"]["wrong"], 0, "{report}");
 }
+
+#[test]
+fn a_scan_needs_only_the_right_to_the_keys_of_the_load() {
+    let mut cluster = Cluster::start(1);
+    cluster.enable_users();
+    let root = cluster.token().expect("users are enabled");
+    let kvctl = |line: &str| {
+        ok(cluster
+            .kvctl()
+            .run(&Vec::from_iter(line.split(' ').chain(["--token", root]))))
+    };
+    kvctl("role add load");
+    kvctl("role grant load read,write --prefix kvbench/");
+    kvctl("user add load --no-password --role load");
+    let token = kvctl("token issue load");
+    let line = format!(
+        "scan --keys 10 --operations 5 --warmup 0s --timeout {GENEROUS}s --token {}",
+        token.trim()
+    );
+    let result = kvbench(&line, &addresses(&cluster, "native"));
+    assert_eq!(result["errors"], serde_json::json!({}));
+    assert_eq!(result["operations"], 5);
+}

@@ -18,6 +18,7 @@ use raftkv_tls::token::Token;
 use thiserror::Error;
 
 use super::{Answered, Asked, CONNECT_TIMEOUT, Found, Session, Swapped, Target};
+use crate::load::KEY_PREFIX;
 use crate::settings::{ReadConsistency, Route, WriteOnce};
 
 /// Time to live of the load's sessions, so that they expire soon after its end.
@@ -252,7 +253,7 @@ impl Session for NativeSession {
 fn scan(from: &[u8], keys: u32, consistency: Consistency) -> Request {
     let span = KeySpan {
         from: Bytes::copy_from_slice(from),
-        to: None,
+        ..KeySpan::prefix(KEY_PREFIX.as_bytes())
     };
     Request::Range(RangeRequest {
         limit: Some(keys),
