@@ -14,6 +14,7 @@ pub struct LogConfig {
     /// reuse, because a new segment, which is filled with zeros first, is written to disk twice.
     pub regrowth_bytes: u64,
     /// Fewer spares are kept if the free disk space is less than this value plus `regrowth_bytes`, in bytes.
+    /// Unless it is 0, new files are also smaller on a nearly full disk.
     pub reserve_bytes: u64,
 }
 

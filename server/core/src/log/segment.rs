@@ -59,7 +59,8 @@ pub(super) fn begin<D: Disk>(
         }
         None => {
             let name = names::unfinished_segment(number);
-            let size_bytes = sizes.in_a_hurry();
+            let usual_bytes = usual_bytes.min(spares.most_new_bytes()?);
+            let size_bytes = SegmentSizes { usual_bytes, ..sizes }.in_a_hurry();
             let file = zero_filled(disk, &name, size_bytes)?;
             (name, Origin::ZeroFilled, file, size_bytes)
         }

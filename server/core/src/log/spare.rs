@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::LogConfig;
 use super::error::{LogError, io_error};
-use super::format::Origin;
+use super::format::{BLOCK_BYTES, Origin};
 use super::names::{self, FileKind};
 use crate::disk::{AlignedBuffer, Disk, DiskFile};
 
@@ -18,6 +18,9 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// Maximum size of a segment created while a write waits for it, unless its first batch is larger. Filling
 /// this size takes some milliseconds, a normal segment half a second. Meanwhile a spare is prepared.
 pub(super) const MADE_IN_A_HURRY_BYTES: u64 = 4 << 20;
+
+/// A new file takes at most this fraction of the free space. A full disk would fail the writes of other threads too.
+const OF_FREE_SPACE: u64 = 4;
 
 /// Spare segments of one log. All clones share one pool: another thread can call [`SparePool::prepare`] while
 /// the log's thread appends.
@@ -105,9 +108,12 @@ impl<D: Disk> SparePool<D> {
     pub fn prepare(&self, rest: &mut dyn FnMut() -> ControlFlow<()>) -> Result<usize, LogError> {
         let mut made = 0;
         while self.spares().ready.len() < self.config.spare_segments {
+            let size_bytes = self.next_size_bytes();
+            if size_bytes > self.most_new_bytes()? {
+                break;
+            }
             let number = self.take_number();
             let (unfinished, name) = (names::unfinished_spare(number), names::spare(number));
-            let size_bytes = self.next_size_bytes();
             let filled = self.fill_in_pieces(&unfinished, size_bytes, rest);
             if !matches!(filled, Ok(ControlFlow::Continue(()))) {
                 // On a full disk an incomplete spare would take space needed for data.
@@ -160,6 +166,19 @@ impl<D: Disk> SparePool<D> {
     fn next_size_bytes(&self) -> u64 {
         let grown = 2 * self.spares().largest_bytes.max(MADE_IN_A_HURRY_BYTES);
         grown.min(self.config.segment_size_bytes)
+    }
+
+    /// Maximum size of a new file, in whole blocks. Without a reserve there is no limit.
+    pub(super) fn most_new_bytes(&self) -> Result<u64, LogError> {
+        if self.config.reserve_bytes == 0 {
+            return Ok(u64::MAX);
+        }
+        Ok(self.free_bytes()? / OF_FREE_SPACE / BLOCK_BYTES * BLOCK_BYTES)
+    }
+
+    fn free_bytes(&self) -> Result<u64, LogError> {
+        let measured = self.disk.free_bytes();
+        measured.map_err(io_error("measuring", "the disk's free space"))
     }
 
     /// Takes a spare with space for `needed_bytes`.
@@ -228,13 +247,9 @@ impl<D: Disk> SparePool<D> {
         // segment. If another spare is prepared in between, a lower limit would remove the freed one each
         // time.
         let least = 2 * spare_segments;
-        let free_bytes = self
-            .disk
-            .free_bytes()
-            .map_err(io_error("measuring", "the disk's free space"))?;
         // Segments that are removed and filled again were a third of all writes. With 256 clients, keeping
         // them raises puts from 97,000/s to 117,000/s.
-        if free_bytes < reserve_bytes.saturating_add(regrowth_bytes) {
+        if self.free_bytes()? < reserve_bytes.saturating_add(regrowth_bytes) {
             return Ok(least);
         }
         Ok(least + (regrowth_bytes / segment_size_bytes) as usize)

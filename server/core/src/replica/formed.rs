@@ -247,7 +247,9 @@ impl Formed {
                 }
                 self.integrity.files_checked(now, checked, out);
             }
-            Input::Sealed { store, memtable } => self.flushes.sealed(&self.core, now, (store, memtable), out),
+            Input::Sealed { store, memtable } => {
+                self.flushes.sealed(&mut self.core, now, (store, memtable), out)
+            }
             Input::MemtableFlushed {
                 store,
                 memtable,
@@ -424,7 +426,7 @@ impl Formed {
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
         self.discarding.state_replaced();
-        self.flushes.state_replaced(&self.core, now);
+        self.flushes.state_replaced(&mut self.core, now);
         self.repair.state_replaced(&mut self.core, now);
         self.writes.end_replaced(&self.core, last.index, out);
         self.core
@@ -588,7 +590,7 @@ impl Formed {
         self.idle.poll(&mut self.core, now);
         self.release_flushed(out);
         self.freeze_if_due(now, out);
-        self.flushes.flush_sealed(&self.core, now, out);
+        self.flushes.flush_sealed(&mut self.core, now, out);
         self.discarding.submit(&self.flushes, now, out);
         self.lookups.submit(&self.core, out);
         self.ranges.submit(&mut self.core, now, out);

@@ -108,6 +108,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower stores puts until its disk is full (R104)",
     ),
     (
+        "full_follower_stores_all_deletes",
+        "a follower without room for a merge stores deletes until its disk is full (R104)",
+    ),
+    (
         "flush_begins_without_room",
         "a flush begins although it may fill the disk (R104)",
     ),

@@ -100,3 +100,26 @@ fn a_spare_is_filled_no_faster_than_the_log_needs_it() {
     });
     assert_eq!((made.unwrap(), rests), (1, 2));
 }
+
+#[test]
+fn new_files_take_a_quarter_of_the_free_space_at_most() {
+    const FREE_BYTES: u64 = 64 << 10;
+    let config = LogConfig {
+        segment_size_bytes: FREE_BYTES,
+        reserve_bytes: 1 << 20,
+        ..LogConfig::default()
+    };
+    let disk = SimulatedDisk::new(1);
+    drop(create(&disk));
+    disk.limit_free_bytes(Some(FREE_BYTES));
+    let log = Log::open(disk.clone(), config, NODE).unwrap().unwrap().log;
+    assert!(disk.free_bytes().unwrap() >= FREE_BYTES / 4 * 3);
+    let prepare = || {
+        log.spare_pool()
+            .prepare(&mut || ControlFlow::Continue(()))
+            .unwrap()
+    };
+    assert_eq!(prepare(), 0);
+    disk.limit_free_bytes(Some(4 * FREE_BYTES));
+    assert_eq!(prepare(), 1);
+}

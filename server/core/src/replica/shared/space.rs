@@ -40,6 +40,9 @@ const MOST_DELETED_BYTES: u64 = 1 << 30;
 /// The fraction of the reserve that an exhausted disk keeps for starts and elections, whose entries also expire keys.
 const LAST_OF_RESERVE: u64 = 4;
 
+/// The part of that which a flush leaves for the log, and for the events of the next memtable.
+const BESIDE_A_FLUSH_OF_RESERVE: u64 = 16;
+
 /// Without room for merges, memtables may take this fraction of the reserve. A merge that fails leaves a quarter of it, and
 /// their flush needs half of that.
 const LAST_MEMTABLES_OF_RESERVE: u64 = 40;
@@ -141,6 +144,8 @@ pub(crate) struct Space {
     reserve_bytes: u64,
     /// Space that merges need beyond their part of the reserve.
     merge_bytes: u64,
+    /// Space for the flush of the frozen memtable, until it begins.
+    flush_bytes: u64,
     /// Time until which the disk of another member counts as nearly full.
     member_low_until: Time,
     is_recovering: bool,
@@ -158,6 +163,7 @@ impl Space {
             deleting_bytes: 0,
             reserve_bytes,
             merge_bytes: 0,
+            flush_bytes: 0,
             member_low_until: Time(0),
             is_recovering: false,
             voters: Voters::default(),
@@ -342,7 +348,7 @@ impl Space {
 
     /// Returns whether no further entry fits until an operator frees space.
     pub(crate) fn is_exhausted(&self, leased_keys: (u64, u64)) -> bool {
-        self.lacks_room_for_merges() && self.free_bytes < self.last_bytes(leased_keys)
+        self.lacks_room_for_merges() && self.free_bytes < self.last_bytes(leased_keys).max(self.flush_bytes)
     }
 
     /// Returns whether the disk can be exhausted when the accepted writes and the memtables are flushed.
@@ -351,11 +357,23 @@ impl Space {
         self.lacks_room_for_merges() && self.free_bytes < needed + self.last_bytes(leased_keys)
     }
 
-    /// Returns whether the flush of a memtable has to wait for space. The leader has only estimated its size, and a flush
-    /// that fills the disk stops the node. A small one may use the last quarter, because it frees log and history.
-    pub(crate) fn postpones_flush(&self, memtable_bytes: u64) -> bool {
-        let needed = (2 * flushed_bytes(memtable_bytes)).min(self.reserve_bytes / LAST_OF_RESERVE);
-        self.lacks_room_for_merges() && self.free_bytes < needed
+    /// Notes the space for the flush of a frozen memtable, whose entries had `log_bytes`. The keys that entries do not name
+    /// were checked against the last quarter, or have expired in small portions. A small flush may use most of that quarter,
+    /// because it frees log and history.
+    pub(crate) fn expect_flush(&mut self, memtable_bytes: u64, log_bytes: u64) {
+        let of_unnamed = 2 * flushed_bytes(memtable_bytes) + self.reserve_bytes / BESIDE_A_FLUSH_OF_RESERVE;
+        let of_unnamed = of_unnamed.min(self.reserve_bytes / LAST_OF_RESERVE);
+        self.flush_bytes = of_unnamed.max(flushed_bytes(memtable_bytes.min(log_bytes)));
+    }
+
+    /// Forgets that space, because the flush has begun or is not needed any more.
+    pub(crate) fn expect_no_flush(&mut self) {
+        self.flush_bytes = 0;
+    }
+
+    /// Returns whether the expected flush has to wait for space. One that fills the disk would stop the node.
+    pub(crate) fn postpones_flush(&self) -> bool {
+        self.lacks_room_for_merges() && self.free_bytes < self.flush_bytes
     }
 
     /// Counts a write or a flush on a disk without room, until the next measurement.
@@ -500,17 +518,22 @@ mod tests {
     }
 
     #[test]
-    fn only_a_large_flush_into_the_last_quarter_waits_and_only_without_room_for_merges() {
-        let postpones = |for_merges_mib: u64, free_mib: u64, memtable_kib: u64| {
+    fn a_flush_waits_if_it_may_not_fit_and_only_without_room_for_merges() {
+        let postpones = |for_merges_mib: u64, free_mib: u64, memtable_kib: u64, log_kib: u64| {
             let mut space = Space::new(32 << 20);
             space.keep_for_merges(for_merges_mib << 20);
             space.measured(free_mib << 20);
-            space.postpones_flush(memtable_kib << 10)
+            space.expect_flush(memtable_kib << 10, log_kib << 10);
+            assert!(!space.postpones_flush() || space.is_exhausted((0, 0)));
+            space.postpones_flush()
         };
-        assert!(postpones(40, 4, 500));
-        assert!(!postpones(40, 4, 400));
-        assert!(!postpones(40, 8, 50_000));
-        assert!(!postpones(0, 4, 500));
+        assert!(postpones(40, 4, 500, 1), "expiries");
+        assert!(!postpones(40, 4, 200, 1));
+        assert!(postpones(40, 2, 1, 1));
+        assert!(!postpones(40, 8, 50_000, 1), "an accepted delete of a range");
+        assert!(postpones(40, 9, 2000, 2000), "puts");
+        assert!(!postpones(40, 9, 100, 50_000), "puts of the same keys");
+        assert!(!postpones(0, 4, 500, 500));
     }
 
     #[test]

@@ -5,6 +5,9 @@
 //!
 //! If the put is still uncommitted when it comes again, the cluster needs this node, and deletes wait behind the put.
 //! Then the node stores it, down to an eighth of the reserve.
+//!
+//! Below that, and without room for a merge, deletes only take space too. The node then stores a few more entries, which
+//! suffice for elections and trims, and treats all further commands as puts.
 
 use std::time::Duration;
 
@@ -20,6 +23,10 @@ const KEPT_IF_NEEDED: u64 = 8;
 
 // A needed node must store more than it would otherwise, and leave room for deletes (R104).
 const _: () = assert!(1 < KEPT && KEPT < KEPT_IF_NEEDED);
+
+/// Fraction of the reserve for those last entries, and the space that each write takes at least.
+const LAST_ENTRIES: u64 = 64;
+const BLOCK_BYTES: u64 = 4096;
 
 /// Time for which appends are dropped after a cut, and for which a needed node makes no further cut.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -38,12 +45,14 @@ struct Cut {
 pub(crate) struct Appends {
     cut: Option<Cut>,
     needed_until: Time,
+    /// Size of the last entries so far.
+    last_bytes: u64,
 }
 
 /// Returns whether an entry takes space for good. A node that does not apply never cuts its log.
-fn takes_space(core: &Core, entry: &Entry) -> bool {
+fn takes_space(core: &Core, entry: &Entry, is_spent: bool) -> bool {
     let grows = || decode_command(&entry.payload).is_ok_and(|command| command.grows_the_store());
-    !core.mode().applies || (entry.kind == EntryKind::Command && grows())
+    !core.mode().applies || (entry.kind == EntryKind::Command && (is_spent || grows()))
 }
 
 impl Appends {
@@ -68,11 +77,18 @@ impl Appends {
             return true;
         }
         let new = || entries.iter().filter(|entry| entry.id.index > last);
-        let bytes = new().map(|entry| entry.size_bytes() as u64).sum();
+        let bytes: u64 = new().map(|entry| entry.size_bytes() as u64).sum();
         let fits = core.space.can_append(bytes, KEPT) || mutant("full_follower_keeps_appending");
+        let disk = core.space.statistics();
+        let reserve_bytes = core.config.retention.reserve_bytes;
+        let is_last =
+            core.space.lacks_room_for_merges() && disk.free_bytes < Some(reserve_bytes / KEPT_IF_NEEDED);
+        let last_bytes = u64::from(is_last) * (self.last_bytes + bytes.next_multiple_of(BLOCK_BYTES));
+        let is_spent =
+            last_bytes > reserve_bytes / LAST_ENTRIES && !mutant("full_follower_stores_all_deletes");
         if !fits
             && let Some(index) = new()
-                .find(|entry| takes_space(core, entry))
+                .find(|entry| takes_space(core, entry, is_spent))
                 .map(|entry| entry.id.index)
         {
             let is_uncommitted = *commit < index;
@@ -86,6 +102,7 @@ impl Appends {
                 return true;
             }
         }
+        self.last_bytes = last_bytes;
         core.space.note_appended(bytes);
         true
     }

@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use raftkv_protocol::{CheckedCommand, Command, Revision, decode_command};
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 
 use super::answer_limits::AnswerLimits;
@@ -232,7 +232,9 @@ impl FlushCycle {
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
     /// start before its end. A leader whose flush is postponed proposes little, and applies all of it so that reads work.
     pub(crate) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
-        if core.store.is_within_entry() || (self.is_postponed(core) && core.raft.role() == RoleName::Leader) {
+        if core.store.is_within_entry()
+            || (core.space.postpones_flush() && core.raft.role() == RoleName::Leader)
+        {
             return false;
         }
         let is_full =
@@ -286,6 +288,7 @@ impl FlushCycle {
         self.last_trim.frozen(now);
         let immutable = core.store.freeze(configurations, bootstrap);
         mark("memtable frozen");
+        core.space.expect_flush(immutable.size_bytes(), self.log_bytes);
         self.frozen_at = now;
         self.frozen_through = core.applied();
         self.frozen_oldest = core.store.oldest_kept();
@@ -324,7 +327,7 @@ impl FlushCycle {
     /// Handles the end of a sync of history: the memtable may now be flushed.
     pub(crate) fn sealed(
         &mut self,
-        core: &Core,
+        core: &mut Core,
         now: Time,
         (store, memtable): (StoreNumber, MemtableNumber),
         out: &mut Outbox,
@@ -345,14 +348,8 @@ impl FlushCycle {
         self.flush_sealed(core, now, out);
     }
 
-    /// Returns whether the frozen memtable waits for disk space.
-    fn is_postponed(&self, core: &Core) -> bool {
-        planted!("flush_begins_without_room" => return false);
-        matches!(&self.phase, Phase::Sealed(immutable) if core.space.postpones_flush(immutable.size_bytes()))
-    }
-
     /// Flushes the frozen memtable, once the log holds all of its entries durably and the disk has room.
-    pub(crate) fn flush_sealed(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+    pub(crate) fn flush_sealed(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         let Phase::Sealed(immutable) = &self.phase else {
             return;
         };
@@ -360,9 +357,10 @@ impl FlushCycle {
             mark("flush waits for the log");
             return;
         }
-        if self.is_postponed(core) {
+        if core.space.postpones_flush() && !mutant("flush_begins_without_room") {
             return;
         }
+        core.space.expect_no_flush();
         let immutable = immutable.clone();
         out.push(Output::FlushMemtable {
             store: core.store_number,
@@ -545,7 +543,8 @@ impl FlushCycle {
     }
 
     /// Begins anew with another state. A repaired leader keeps its log, and so the trim that it has proposed.
-    pub(crate) fn state_replaced(&mut self, core: &Core, now: Time) {
+    pub(crate) fn state_replaced(&mut self, core: &mut Core, now: Time) {
+        core.space.expect_no_flush();
         *self = FlushCycle {
             trim_proposed: self.trim_proposed,
             ..FlushCycle::new(core, core.raft.base().index, now)

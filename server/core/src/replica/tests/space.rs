@@ -414,3 +414,25 @@ fn a_flush_waits_for_room_while_its_leader_serves_reads() {
     measure(&mut cluster, 100 * RESERVE);
     cluster.run_until("the flush", |cluster| pending(cluster) == 0);
 }
+
+#[test]
+fn a_follower_without_room_for_a_merge_stores_only_a_few_deletes() {
+    // The last entries have three blocks.
+    let reserve = 64 * 3 * 4096;
+    let mut cluster = filled(0, |config| config.retention.reserve_bytes = reserve);
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    let last = |cluster: &Cluster, machine| cluster.node(machine).raft().unwrap().last().index;
+    let (bytes, for_merges) = (reserve / 9, reserve);
+    cluster.tell(follower, Input::FreeSpace { bytes, for_merges });
+    let before = last(&cluster, follower);
+    for _ in 0..4 {
+        assert_eq!(code(&cluster.call(leader, delete("k"))), None);
+        cluster.run_for(Duration::from_millis(50));
+    }
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(last(&cluster, follower).distance_from(before), 3);
+    cluster.measure(follower, 100 * reserve);
+    cluster.run_until("it catches up", |cluster| {
+        last(cluster, follower) == last(cluster, leader)
+    });
+}
