@@ -327,6 +327,11 @@ impl Space {
         let room = self
             .free_bytes
             .saturating_sub(self.spent_bytes.max(self.deleting_bytes) + self.reserve_bytes / LAST_OF_RESERVE);
+        // Reports do not say how much a nearly full voter has left.
+        let room = match self.voters.lack {
+            Some(_) => room.min(self.reserve_bytes / BESIDE_A_FLUSH_OF_RESERVE),
+            None => room,
+        };
         (self.reserve_bytes > 0 && room < MOST_DELETED_BYTES).then_some(room.max(LEAST_DELETED_BYTES))
     }
 
@@ -369,6 +374,11 @@ impl Space {
     /// Forgets that space, because the flush has begun or is not needed any more.
     pub(crate) fn expect_no_flush(&mut self) {
         self.flush_bytes = 0;
+    }
+
+    /// Returns whether the disk has room for the events of a memtable of this size.
+    pub(crate) fn has_room_for_events(&self, memtable_bytes: u64) -> bool {
+        memtable_bytes + self.reserve_bytes / BESIDE_A_FLUSH_OF_RESERVE < self.free_bytes
     }
 
     /// Returns whether the expected flush has to wait for space. One that fills the disk would stop the node.
@@ -534,6 +544,19 @@ mod tests {
         assert!(postpones(40, 9, 2000, 2000), "puts");
         assert!(!postpones(40, 9, 100, 50_000), "puts of the same keys");
         assert!(!postpones(0, 4, 500, 500));
+    }
+
+    #[test]
+    fn a_delete_stays_small_while_no_majority_has_room() {
+        let mut space = Space::new(32 << 20);
+        space.measured(10 << 30);
+        assert_eq!(space.most_deleted_bytes(), None);
+        let lack = Lack {
+            names: "n2, n3".to_owned(),
+            is_due_to_silence: false,
+        };
+        space.follow_voters(Time(0), Some(lack));
+        assert_eq!(space.most_deleted_bytes(), Some(2 << 20));
     }
 
     #[test]

@@ -230,10 +230,12 @@ impl FlushCycle {
     /// Returns whether `entry` must wait for the current flush, because the memtables are full or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
-    /// start before its end. A leader whose flush is postponed proposes little, and applies all of it so that reads work.
+    /// start before its end. A leader whose flush is postponed applies what it can, so that reads work.
     pub(crate) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
+        let leads = core.raft.role() == RoleName::Leader;
+        let active = || core.store.memtables_bytes().1;
         if core.store.is_within_entry()
-            || (core.space.postpones_flush() && core.raft.role() == RoleName::Leader)
+            || (leads && core.space.postpones_flush() && core.space.has_room_for_events(active()))
         {
             return false;
         }

@@ -404,12 +404,17 @@ fn a_flush_waits_for_room_while_its_leader_serves_reads() {
         let for_merges = 10 * RESERVE;
         (0..3).for_each(|machine| cluster.tell(machine, Input::FreeSpace { bytes, for_merges }));
     };
+    let finds_last =
+        |cluster: &mut Cluster| found(&cluster.call(leader, get("c", Consistency::Stale))).is_some();
     // No other voter can take over.
     (1..3).for_each(|next| cluster.stall_disk((leader + next) % 3));
     measure(&mut cluster, RESERVE / 5);
-    cluster.run_for(Duration::from_secs(2));
+    cluster.run_for(Duration::from_secs(1));
+    assert!(!finds_last(&mut cluster), "its events would not fit");
+    measure(&mut cluster, RESERVE);
+    cluster.run_for(Duration::from_secs(1));
     assert_eq!((cluster.leader(), pending(&cluster)), (Some(leader), 1));
-    assert!(found(&cluster.call(leader, get("c", Consistency::Linearizable))).is_some());
+    assert!(finds_last(&mut cluster));
     (1..3).for_each(|next| cluster.resume_disk((leader + next) % 3));
     measure(&mut cluster, 100 * RESERVE);
     cluster.run_until("the flush", |cluster| pending(cluster) == 0);
