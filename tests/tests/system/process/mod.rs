@@ -345,6 +345,8 @@ fn a_panic_of_any_thread_ends_the_process() {
             "--nocapture",
         ])
         .env(PANICS, "1")
+        // On a busy machine a backtrace can take longer than the process waits for its last words.
+        .env("RUST_BACKTRACE", "0")
         .output()
         .expect("runs");
     let said = String::from_utf8_lossy(&output.stderr);
