@@ -49,7 +49,7 @@ pub(crate) struct Measured {
 pub(crate) fn preload(site: &Site, arguments: &Arguments) -> Result<()> {
     let line = format!(
         "get --operations 1 --warmup 0s --endpoints {} {}",
-        site.voters(0),
+        site.voters(),
         keys(arguments)
     );
     output_of(&mut site.bench(&line)).map(drop)
@@ -73,7 +73,7 @@ pub(crate) struct Load {
 pub(crate) fn start(site: &Site, arguments: &Arguments) -> Result<Vec<Load>> {
     let (mut loads, seconds) = (Vec::new(), arguments.round_seconds);
     for (name, command, percent) in NATIVE {
-        let (endpoints, rate) = (site.voters(0), arguments.rate * percent / 100);
+        let (endpoints, rate) = (site.voters(), arguments.rate * percent / 100);
         let mut line = format!(
             "{command} --endpoints {endpoints} --rate {rate} --duration {seconds}s --warmup 0s --output json"
         );

@@ -17,7 +17,7 @@ pub(crate) struct Machine {
     pub(crate) directory: String,
 }
 
-/// What a running process occupies.
+/// The resource usage of a running process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
     /// Resident memory without mapped files.
@@ -30,7 +30,7 @@ pub(crate) struct Usage {
 pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     let output = command
         .output()
-        .map_err(|error| format!("{command:?}: {error}"))?;
+        .map_err(|error| format!("{}: {error}", shown(command)))?;
     let [printed, errors] =
         [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     match output.status.success() {
@@ -40,7 +40,7 @@ pub(crate) fn output_of(command: &mut Command) -> Result<String> {
 }
 
 /// The command line without the environment, which has a token.
-pub(crate) fn shown(command: &Command) -> String {
+fn shown(command: &Command) -> String {
     let words = std::iter::once(command.get_program()).chain(command.get_args());
     Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ")
 }

@@ -138,9 +138,9 @@ impl Site {
         format!("{}:{port}", self.machines[node].host())
     }
 
-    /// The same for all voters, separated by commas.
-    pub(crate) fn voters(&self, offset: usize) -> String {
-        Vec::from_iter((0..STANDBY).map(|node| self.address(node, offset))).join(",")
+    /// The native addresses of all voters, separated by commas.
+    pub(crate) fn voters(&self) -> String {
+        Vec::from_iter((0..STANDBY).map(|node| self.address(node, 0))).join(",")
     }
 
     /// Starts a process, which must not run.
@@ -149,7 +149,7 @@ impl Site {
             ARCHIVER => format!(
                 "./kvctl archive run data --keep {KEPT_SECONDS}s --full-every {}s --endpoints {} --tls-ca ca.pem --token-file token",
                 KEPT_SECONDS / 2,
-                self.voters(0)
+                self.voters()
             ),
             node => self.server_line(node),
         };
@@ -160,7 +160,7 @@ impl Site {
     fn server_line(&self, node: usize) -> String {
         let peers = (0..STANDBY).map(|peer| format!("{}={}", NAMES[peer], self.address(peer, 0)));
         let cluster = match node {
-            STANDBY => format!("--join {}", self.voters(0)),
+            STANDBY => format!("--join {}", self.voters()),
             _ => format!("--peers {}", Vec::from_iter(peers).join(",")),
         };
         let (name, native, http) = (NAMES[node], self.address(node, 0), self.address(node, 1));
@@ -197,7 +197,7 @@ impl Site {
     /// Runs `kvctl` as `root`.
     pub(crate) fn admin(&self, line: &str) -> Result<String> {
         let mut command = self.command("kvctl", line);
-        command.env("KVCTL_ENDPOINTS", self.voters(0));
+        command.env("KVCTL_ENDPOINTS", self.voters());
         for (variable, file) in [("CA", "ca.pem"), ("CERT", "root.pem"), ("KEY", "root.key")] {
             command.env(format!("KVCTL_TLS_{variable}"), self.certificate(file));
         }
@@ -235,7 +235,7 @@ impl Site {
             authorities: Some(self.certificate("ca.pem")),
             ..TlsFiles::default()
         };
-        let builder = Client::builder().endpoints(self.voters(0).split(','));
+        let builder = Client::builder().endpoints(self.voters().split(','));
         Ok(builder.tls(files).token(&self.token).build()?)
     }
 
