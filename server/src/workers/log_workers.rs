@@ -38,6 +38,8 @@ pub(crate) trait LogListener: std::fmt::Debug + Send + Sync {
 pub(crate) struct LogWorkers {
     setup: LogSetup,
     running: Option<Running>,
+    /// The thread of the last verdict.
+    recording: Option<JoinHandle<()>>,
 }
 
 struct Running {
@@ -49,7 +51,11 @@ struct Running {
 
 impl LogWorkers {
     pub(crate) fn new(setup: LogSetup) -> LogWorkers {
-        LogWorkers { setup, running: None }
+        LogWorkers {
+            setup,
+            running: None,
+            recording: None,
+        }
     }
 
     /// Starts the threads with an open log.
@@ -115,22 +121,27 @@ impl LogWorkers {
         }
     }
 
-    /// Durably stores a verdict about this node, on a thread of its own because it happens only once.
+    /// Durably stores a verdict about this node, on a thread of its own because that is rare. It follows the previous
+    /// verdict, which can concern the same file.
     pub(crate) fn record(
-        &self,
+        &mut self,
         store: impl FnOnce(&RealDisk) -> Result<(), SmallFileError> + Send + 'static,
     ) -> Result<(), ServerError> {
         let LogSetup {
             disk, event_queue, ..
         } = self.setup.clone();
+        let previous = self.recording.take();
         let keep = move || {
             let _guard = PanicGuard::new("verdict", event_queue.clone());
+            // A panic was reported by the thread's guard.
+            drop(previous.map(JoinHandle::join));
             if let Err(error) = store(&disk) {
                 event_queue.send(LoopEvent::QuarantineFailed(error));
             }
         };
         let thread = std::thread::Builder::new().name("verdict".into()).spawn(keep);
-        thread.map(drop).map_err(ServerError::Threads)
+        self.recording = Some(thread.map_err(ServerError::Threads)?);
+        Ok(())
     }
 
     pub(crate) fn write(&self, write: Write) {
@@ -173,6 +184,7 @@ impl LogWorkers {
 
     /// Writes and syncs the queued writes, and ends the threads.
     pub(crate) fn stop(self) -> Result<(), ServerError> {
+        drop(self.recording.map(JoinHandle::join));
         let Some(running) = self.running else {
             return Ok(());
         };
@@ -240,6 +252,36 @@ mod tests {
             to: Index::new(from).expect("not 0"),
             max_bytes: 1000,
         }
+    }
+
+    #[test]
+    fn verdicts_are_stored_one_at_a_time_in_order_and_before_the_end() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let mut workers = LogWorkers::new(LogSetup {
+            disk: RealDisk::open(directory.path()).expect("a disk"),
+            config: LogConfig::default(),
+            identity: NodeId(2),
+            listener: None,
+            event_queue: EventQueue::default(),
+        });
+        let ((order, ordered), (begin, begun)) = (mpsc::channel(), mpsc::channel());
+        let of_first = order.clone();
+        let first = move |_: &RealDisk| {
+            let is_overtaken = begun.recv_timeout(std::time::Duration::from_millis(200)).is_ok();
+            of_first
+                .send(if is_overtaken { "overtaken" } else { "first" })
+                .expect("the test waits");
+            Ok(())
+        };
+        let second = move |_: &RealDisk| {
+            order.send("second").expect("the test waits");
+            let _ = begin.send(());
+            Ok(())
+        };
+        workers.record(first).expect("a thread");
+        workers.record(second).expect("a thread");
+        workers.stop().expect("there is no log");
+        assert_eq!(Vec::from_iter(ordered.try_iter()), ["first", "second"]);
     }
 
     #[test]
