@@ -86,7 +86,16 @@ fn damaged_nodes_resume_without_a_command_when_their_files_are_back() {
     wait_until_all_have_failed(&cluster, "values/0 is damaged");
     let copy = cluster.directory().join("copy");
     fs::write(&copy, intact).unwrap();
+    // Otherwise another node could be mended from this file first, and send its state.
+    (1..3).for_each(|node| cluster.node(node).pause());
     fs::rename(&copy, &files[0]).unwrap();
+    wait_for("the end of the damage", deadline(), || {
+        match cluster.node(0).ready() {
+            Err(reason) if reason.contains("damaged") => Err(reason),
+            _ => Ok(()),
+        }
+    });
+    (1..3).for_each(|node| cluster.node(node).resume());
     (0..3).for_each(|node| assert!(read(&cluster, node, "key") == value));
     assert_eq!(cluster.data_files(0).stores, [1], "it has kept its own state");
 }
