@@ -5,7 +5,7 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv_protocol::internal::{begin_watch_response, encode_watch_part};
-use raftkv_protocol::{Answer, RequestId, Response, encode_response};
+use raftkv_protocol::{Answer, ErrorCode, Failure, RequestId, Response, encode_response};
 use raftkv_tls::{Flushed, Stream};
 
 use crate::config::Bounds;
@@ -16,9 +16,18 @@ use crate::workers::{Form, Received};
 /// Size up to which the parts of watches are copied for one write. A larger part is sent from its shared encoding.
 pub(super) const COPIED_PART_BYTES: usize = 32 << 10;
 
+/// Size up to which a queued value is not counted. The limit of the connection's requests bounds those.
+const LARGE_VALUE_BYTES: usize = 16 << 10;
+
+/// Memory of queued answers that a connection may have beyond the budget.
+const ALWAYS_QUEUED_BYTES: usize = 1 << 20;
+
+const TOO_MANY_VALUES: &str =
+    "this connection asks for large values faster than it reads them; the read changed nothing, retry";
+
 /// Answers are encoded into one buffer, which is written once for all that have arrived together. Beyond a limit they are
-/// queued unencoded (they share the store's memory), and the connection reads no further request until the client has taken
-/// its answers.
+/// queued unencoded, and the connection reads no further request until the client has taken its answers. A queued value that
+/// does not share the store's memory counts against the budget. Beyond that, its read is refused, and the client repeats it.
 #[derive(Debug)]
 pub(super) struct Outbox {
     most_requests: usize,
@@ -28,8 +37,9 @@ pub(super) struct Outbox {
     large_part: Bytes,
     /// Length of `unsent` through its last part of a watch.
     through_parts: usize,
-    waiting: VecDeque<(RequestId, Response)>,
-    /// Memory of the pages in `waiting`.
+    /// Each answer with the memory for which it counts.
+    waiting: VecDeque<(RequestId, Response, usize)>,
+    /// The sum of that memory.
     waiting_bytes: usize,
     /// Memory of the large requests that have no answer yet.
     requests: BTreeMap<RequestId, Reservation>,
@@ -84,9 +94,30 @@ impl Outbox {
         if self.waiting.is_empty() && self.large_part.is_empty() && self.unsent.len() < self.count_unsent() {
             encode_response(&mut self.unsent, request, &response);
         } else {
-            self.waiting_bytes += own_bytes(&response);
-            self.waiting.push_back((request, response));
+            let (bytes, has_values) = (own_bytes(&response), large_values(&response).next().is_some());
+            self.waiting_bytes += bytes;
+            self.waiting.push_back((request, response, bytes));
+            if has_values {
+                self.limit_values();
+            }
         }
+    }
+
+    /// Counts the queued values that the store has dropped meanwhile, and refuses the latest reads if they exceed the budget.
+    fn limit_values(&mut self) {
+        self.waiting_bytes = 0;
+        let is_exceeded = self.held.is_exceeded();
+        for (_, response, bytes) in &mut self.waiting {
+            if large_values(response).next().is_some() {
+                *bytes = own_bytes(response);
+                if is_exceeded && *bytes > 0 && self.waiting_bytes >= ALWAYS_QUEUED_BYTES {
+                    response.outcome = Err(Failure::new(ErrorCode::Overloaded, TOO_MANY_VALUES));
+                    *bytes = 0;
+                }
+            }
+            self.waiting_bytes += *bytes;
+        }
+        self.count_unsent();
     }
 
     /// Returns whether all parts of watches are sent. Further ones stay in the queue that the watch thread limits.
@@ -140,9 +171,9 @@ impl Outbox {
                 return Ok(flushed);
             }
             while self.unsent.len() < self.count_unsent()
-                && let Some((request, response)) = self.waiting.pop_front()
+                && let Some((request, response, bytes)) = self.waiting.pop_front()
             {
-                self.waiting_bytes -= own_bytes(&response);
+                self.waiting_bytes -= bytes;
                 encode_response(&mut self.unsent, request, &response);
             }
         }
@@ -172,6 +203,23 @@ pub(super) fn encoded(received: &Received) -> Option<&Bytes> {
 fn own_bytes(response: &Response) -> usize {
     match &response.outcome {
         Ok(Answer::Range(page)) => page_bytes(page),
-        _ => 0,
+        _ => large_values(response)
+            .filter(|value| value.is_unique())
+            .map(Bytes::len)
+            .sum(),
     }
+}
+
+/// The value that a read of one key has found, if it is large enough to count.
+fn large_values(response: &Response) -> impl Iterator<Item = &Bytes> {
+    let value = match &response.outcome {
+        Ok(
+            Answer::Found(record)
+            | Answer::Read {
+                record: Some(record), ..
+            },
+        ) => Some(&record.value),
+        _ => None,
+    };
+    value.into_iter().filter(|value| value.len() > LARGE_VALUE_BYTES)
 }

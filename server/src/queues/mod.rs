@@ -4,6 +4,7 @@
 //! event_queue.rs   events and failures from other threads
 //! local_events.rs  events from tasks of the node thread, such as connections
 //! turns.rs         bursts of tasks, in portions
+//! undelivered.rs   limit of the values on their way from the disk to callers
 //! clock.rs         time of the event loop
 //! ```
 
@@ -12,9 +13,11 @@ mod event_queue;
 mod local_events;
 mod top_question;
 mod turns;
+mod undelivered;
 
 pub(crate) use clock::{Clock, WallClock};
 pub(crate) use event_queue::{EventQueue, LoopEvent, Work};
 pub(crate) use local_events::LocalEvents;
 pub(crate) use top_question::TopQuestion;
 pub(crate) use turns::Turns;
+pub(crate) use undelivered::{Delivery, Undelivered};

@@ -265,6 +265,10 @@ impl NodeLoop {
         for loop_event in loop_events.drain(..) {
             match loop_event {
                 LoopEvent::Input(input) => self.inputs.push(input),
+                LoopEvent::LargeInput(input, delivery) => {
+                    self.inputs.push(input);
+                    self.answers.add_delivery(delivery);
+                }
                 LoopEvent::Persisted { last, took } => {
                     if let Some(took) = took {
                         self.work.log_writes.record(took);

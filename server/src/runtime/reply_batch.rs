@@ -9,7 +9,14 @@ use std::sync::Arc;
 use raftkv_protocol::{RequestId, Response};
 use tokio::sync::{mpsc, oneshot};
 
-type Answers = Vec<(Recipient, Response)>;
+use crate::queues::Delivery;
+
+/// The answers of a batch, and the values from the disk that they can contain.
+#[derive(Default)]
+struct Batch {
+    answers: Vec<(Recipient, Response)>,
+    deliveries: Vec<Delivery>,
+}
 
 /// The receiver of one answer.
 #[derive(Debug)]
@@ -40,16 +47,15 @@ impl Recipient {
 }
 
 /// Sending side, on the node thread.
-#[derive(Debug)]
 pub(crate) struct ReplyBatch {
-    batch: Answers,
-    batches: mpsc::UnboundedSender<Answers>,
+    batch: Batch,
+    batches: mpsc::UnboundedSender<Batch>,
 }
 
 /// Receiving side, on the callers' thread.
 #[derive(Debug)]
 pub(crate) struct ReplyBatches {
-    batches: mpsc::UnboundedReceiver<Answers>,
+    batches: mpsc::UnboundedReceiver<Batch>,
 }
 
 /// Creates both sides of the queue.
@@ -57,7 +63,7 @@ pub(crate) fn reply_batch() -> (ReplyBatch, ReplyBatches) {
     // Bounded by the number of pending requests.
     let (sender, batches) = mpsc::unbounded_channel();
     let batch = ReplyBatch {
-        batch: Vec::new(),
+        batch: Batch::default(),
         batches: sender,
     };
     (batch, ReplyBatches { batches })
@@ -66,17 +72,26 @@ pub(crate) fn reply_batch() -> (ReplyBatch, ReplyBatches) {
 impl ReplyBatch {
     /// Adds an answer to the batch, which [`ReplyBatch::flush`] sends.
     pub(crate) fn put(&mut self, recipient: Recipient, response: Response) {
-        self.batch.push((recipient, response));
+        self.batch.answers.push((recipient, response));
+    }
+
+    /// Keeps `delivery` until the callers have the answers of this batch.
+    pub(crate) fn add_delivery(&mut self, delivery: Delivery) {
+        self.batch.deliveries.push(delivery);
     }
 
     /// Sends the batch.
     pub(crate) fn flush(&mut self) {
-        if !self.batch.is_empty() {
-            // One wakeup for each answer instead costs 8 % more CPU for an HTTP read.
-            let next = Vec::with_capacity(self.batch.len());
-            // Ignored: the callers' thread has ended, and with it the callers.
-            let _ = self.batches.send(std::mem::replace(&mut self.batch, next));
+        if self.batch.answers.is_empty() {
+            return self.batch.deliveries.clear();
         }
+        // One wakeup for each answer instead costs 8 % more CPU for an HTTP read.
+        let next = Batch {
+            answers: Vec::with_capacity(self.batch.answers.len()),
+            deliveries: Vec::new(),
+        };
+        // Ignored: the callers' thread has ended, and with it the callers.
+        let _ = self.batches.send(std::mem::replace(&mut self.batch, next));
     }
 }
 
@@ -84,8 +99,12 @@ impl ReplyBatches {
     /// Passes answers to their callers until the node thread has ended. Runs on the callers' thread.
     pub(crate) async fn pass_on(mut self) {
         while let Some(batch) = self.batches.recv().await {
-            for (recipient, response) in batch {
+            for (recipient, response) in batch.answers {
                 recipient.send(response);
+            }
+            if !batch.deliveries.is_empty() {
+                // The callers count their values, or drop them.
+                tokio::task::yield_now().await;
             }
         }
     }

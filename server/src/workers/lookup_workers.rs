@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::pool::{Pool, Queue};
 use crate::error::ServerError;
 use crate::internal::Input;
-use crate::queues::EventQueue;
+use crate::queues::{EventQueue, LoopEvent, Undelivered};
 use crate::replica::LookupNumber;
 use crate::store::base::{Base, BaseView};
 use crate::store::{BaseRecords, LOOKUP_BYTES, ScanWanted, StoreError};
@@ -27,6 +27,9 @@ const SLOW_READ: Duration = Duration::from_micros(80);
 
 /// Number of slow reads in a row from which lookups are split. A single one can come from the scheduler.
 const SLOW_READS_TO_SPLIT: u32 = 3;
+
+/// Size up to which the values of a lookup do not count as undelivered. The state of its calls takes about as much.
+const UNCOUNTED_BYTES_A_KEY: usize = 4 << 10;
 
 enum LookupJob<V> {
     Whole {
@@ -62,7 +65,13 @@ impl<V> Split<V> {
 }
 
 /// Queue of the threads, which end when this is dropped.
-pub(super) struct LookupWorkers<V>(Pool<LookupJob<V>>);
+pub(super) struct LookupWorkers<V>(Pool<LookupJob<V>>, Arc<Undelivered>);
+
+impl<V> Drop for LookupWorkers<V> {
+    fn drop(&mut self) {
+        self.1.close();
+    }
+}
 
 impl<V: BaseView> LookupWorkers<V> {
     pub(super) fn start(
@@ -73,18 +82,29 @@ impl<V: BaseView> LookupWorkers<V> {
             base,
             slow_reads: AtomicU32::new(0),
         };
+        let undelivered = Undelivered::new();
+        let of_threads = Arc::clone(&undelivered);
         let (pool, thread) = Pool::start(
             "lookup",
             MOST_THREADS,
             event_queue,
             move |job, queue, event_queue| {
-                if let Some((lookup, found)) = reader.work(job, queue)? {
-                    event_queue.input(Input::LookedUp { lookup, found });
-                }
+                of_threads.wait_for_room();
+                let Some((lookup, found)) = reader.work(job, queue)? else {
+                    return Ok(());
+                };
+                let records = found.records.iter().filter_map(|(_, record)| record.as_ref());
+                let bytes: usize = records.map(|record| record.value.len()).sum();
+                let is_large = bytes > found.records.len() * UNCOUNTED_BYTES_A_KEY;
+                let input = Input::LookedUp { lookup, found };
+                event_queue.send(match is_large {
+                    true => LoopEvent::LargeInput(input, of_threads.add(bytes)),
+                    false => LoopEvent::Input(input),
+                });
                 Ok(())
             },
         )?;
-        Ok((LookupWorkers(pool), thread))
+        Ok((LookupWorkers(pool, undelivered), thread))
     }
 
     pub(super) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanWanted>>) {
@@ -166,7 +186,6 @@ mod tests {
     use std::sync::Barrier;
 
     use super::*;
-    use crate::queues::LoopEvent;
     use crate::store::base::{Row, RowAndTombstoneIter};
 
     const PARALLEL: usize = 8;

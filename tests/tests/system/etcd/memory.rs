@@ -303,17 +303,39 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
         .unwrap();
     runtime.block_on(async { Etcd::of(&cluster, 0).await.fill(count, MB).await });
     restart_capped(&mut cluster);
-    let client = Client::builder()
-        .endpoints(cluster.endpoints())
-        .timeout(10 * PATIENCE);
+    let key = |number| format!("k{number:05}");
     runtime.block_on(async {
-        let (client, key) = (client.build().unwrap(), |number| format!("k{number:05}"));
         let etcd = Etcd::of(&cluster, 0).await;
         let reads = (0..count).map(async |number| {
             let read = etcd.range(message!(RangeRequest { key: key(number) })).await;
             assert_eq!(read.kvs[0].value.len(), MB);
         });
         join_all(reads).await;
+    });
+    assert_peak_below(&cluster, 400);
+    restart_capped(&mut cluster);
+    let client = Client::builder()
+        .endpoints(cluster.endpoints())
+        .timeout(10 * PATIENCE);
+    runtime.block_on(async {
+        let (client, etcd) = (client.build().unwrap(), Etcd::of(&cluster, 0).await);
+        // This client reads no answer.
+        let mut requests = BytesMut::new();
+        native::encode_hello(&mut requests, &Hello::new(Speaker::Client, None, None));
+        for number in 0..count {
+            let (key, consistency) = (key(number).into(), native::Consistency::Linearizable);
+            let get = native::Request::Get { key, consistency };
+            native::encode_request(&mut requests, RequestId(number as u64), 600_000, &get);
+        }
+        let _unread = send(cluster.node(0).native_port(), &requests).await;
+        let reads = (0..count).map(async |number| {
+            client
+                .get(key(number))
+                .await
+                .unwrap()
+                .map(|record| record.value.len())
+        });
+        assert!(join_all(reads).await.iter().all(|length| *length == Some(MB)));
         let deletes = (0..count).map(async |number| client.delete(key(number)).await.unwrap());
         join_all(deletes).await;
         assert_eq!(etcd.range(filled()).await.count, 0);
