@@ -288,12 +288,16 @@ fn keep_history(
     event_queue: &EventQueue,
 ) -> Result<(), StoreError> {
     let history = &files.history;
+    let mut has_room = true;
     for job in jobs {
         match job {
             // The first of several queued jobs writes all events.
             HistoryJob::Write if history.pending_bytes() < WRITE_EVENTS_AT_BYTES => {}
-            HistoryJob::Write => history.write_pending()?,
-            HistoryJob::Seal(memtable) => event_queue.input(files.seal(memtable)?),
+            HistoryJob::Write => has_room = has_room && files.write_events()?,
+            HistoryJob::Seal(memtable) => {
+                event_queue.input(files.seal(memtable)?);
+                has_room = true;
+            }
             HistoryJob::Trim(oldest_kept) => history.trim(oldest_kept)?,
         }
     }
@@ -335,6 +339,10 @@ impl Flusher {
             self.files
                 .flush(immutable, most_image_bytes, &mut rest, incidents)
         })?;
+        if matches!(flushed, Input::FlushLacksSpace { .. }) {
+            event_queue.input(flushed);
+            return Ok(());
+        }
         event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
         // Measured before the next memtable becomes immutable, because a parallel compaction may have used
         // much space since the last measurement.

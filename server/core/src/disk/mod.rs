@@ -30,6 +30,14 @@ pub use simulated::{
     DurableImage, SimulatedCrash, SimulatedDisk, SimulatedFile, UnsyncedSectors, WriteFault,
 };
 
+/// Returns whether the disk is full or the quota is used up.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 /// A directory of files without subdirectories, one for each data directory. File names have no separators.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file.

@@ -2,6 +2,8 @@
 
 use std::ops::ControlFlow;
 
+use raftkv_raft::simulation::mutant;
+
 use super::Incident;
 use crate::cold_files::check_and_locate;
 use crate::internal::Input;
@@ -12,7 +14,7 @@ use crate::store::base::Base;
 use crate::store::history::History;
 use crate::store::snapshot::copy_flush;
 use crate::store::{
-    ImmutableMemtable, MemtableNumber, PageJob, PageReader, ScrubJob, StoreError, StoreNumber, flush_memtable,
+    ImmutableMemtable, MemtableNumber, PageJob, PageReader, ScrubJob, StoreError, StoreNumber, continue_flush,
 };
 
 /// The files of one store.
@@ -27,11 +29,32 @@ pub struct StoreFiles<D: Directory> {
 
 #[allow(clippy::missing_errors_doc, reason = "each fails if the disk does")]
 impl<D: Directory> StoreFiles<D> {
+    /// Writes the pending events. Returns `false` if the disk is full: they stay in memory until their seal.
+    pub fn write_events(&self) -> Result<bool, StoreError> {
+        match self.history.write_pending() {
+            Err(error) if error.only_lacks_space() => Ok(false),
+            written => written.map(|()| true),
+        }
+    }
+
     /// Makes the events of a memtable durable.
     pub fn seal(&self, memtable: MemtableNumber) -> Result<Input, StoreError> {
-        self.history.seal(memtable)?;
         let store = self.number;
-        Ok(Input::Sealed { store, memtable })
+        match self.history.seal(memtable) {
+            Ok(()) => Ok(Input::Sealed { store, memtable }),
+            Err(error) => self.postpone(error),
+        }
+    }
+
+    /// Reports a step of a flush that has found the disk full. Any other error stays one.
+    fn postpone(&self, error: StoreError) -> Result<Input, StoreError> {
+        if !error.only_lacks_space() || mutant("full_disk_ends_a_flush") {
+            return Err(error);
+        }
+        tracing::warn!(
+            "the disk is full, so a flush waits; nothing is lost. Free disk space, or enlarge the volume"
+        );
+        Ok(Input::FlushLacksSpace { store: self.number })
     }
 
     /// Flushes a memtable. `rest` gets the number of bytes after each write, and can limit the rate.
@@ -43,9 +66,15 @@ impl<D: Directory> StoreFiles<D> {
         incidents: &mut Vec<Incident>,
     ) -> Result<Input, StoreError> {
         let memtable = immutable.number();
-        let images = self.history.image_writer(memtable, most_image_bytes)?;
-        let report = flush_memtable(immutable, &self.base, images, rest)?;
-        copy_flush(&self.disk, (self.number, &self.base), immutable.flush_metadata())?;
+        let mut flush = || {
+            let report = continue_flush(immutable, (&self.base, &self.history), most_image_bytes, rest)?;
+            copy_flush(&self.disk, (self.number, &self.base), immutable.flush_metadata())?;
+            Ok(report)
+        };
+        let report = match flush() {
+            Ok(report) => report,
+            Err(error) => return self.postpone(error),
+        };
         self.history.finish_repair(&self.base)?;
         tracing::debug!(
             memtable = memtable.0,

@@ -17,6 +17,7 @@ use super::outline::Outline;
 use super::reader::LogReader;
 use super::segment::{self, Segment, SegmentSizes};
 use super::spare::{self, SparePool};
+use super::writer::Patience;
 use super::{LogConfig, LogOwner};
 use crate::disk::{Disk, DiskFile};
 use crate::identity_file;
@@ -48,6 +49,7 @@ pub struct Log<D: Disk> {
     pub(super) index: SharedIndex,
     pub(super) buffer: BatchBuffer,
     pub(super) is_stopped: bool,
+    pub(super) patience: Patience,
 }
 
 /// Result of [`Log::mark`].
@@ -119,6 +121,7 @@ impl<D: Disk> Log<D> {
             index: SharedIndex::new(EntryIndex::default()),
             buffer: BatchBuffer::default(),
             is_stopped: false,
+            patience: Patience::default(),
         };
         log.found(&write)?;
         Ok(log)
@@ -387,8 +390,14 @@ impl<D: Disk> Log<D> {
     /// Begins a new segment with space for a batch of `batch_bytes`.
     pub(super) fn begin_segment(&mut self, header: SegmentHeader, batch_bytes: u64) -> Result<(), LogError> {
         let mut lead = Lead::new(header);
-        let usual_bytes = self.config.segment_size_bytes;
-        self.active = segment::begin(&self.disk, &self.spares, &mut lead, usual_bytes, batch_bytes)?;
+        let sizes = (self.config.segment_size_bytes, batch_bytes);
+        self.active = segment::begin(
+            &self.disk,
+            &self.spares,
+            &mut lead,
+            sizes,
+            &mut self.patience.pauses(),
+        )?;
         made::note(&self.disk, header.number)?;
         self.next_batch = lead.next_batch();
         self.chain = lead.chain();

@@ -67,6 +67,11 @@ pub(super) fn io_error(action: &'static str, file: &str) -> impl FnOnce(io::Erro
 }
 
 impl LogError {
+    /// Returns whether the disk is full or the quota is used up.
+    pub(super) fn is_full(&self) -> bool {
+        matches!(self, LogError::Io { source, .. } if crate::disk::is_full(source))
+    }
+
     /// Describes the failure alone, where the node does not have to stop after it.
     pub(crate) fn reason(&self) -> String {
         match self {

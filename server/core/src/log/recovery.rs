@@ -39,6 +39,7 @@ use super::replay::Replay;
 use super::segment;
 use super::spare::SparePool;
 use super::window::Window;
+use super::writer::Patience;
 use super::{LogConfig, LogOwner};
 use crate::disk::{Disk, DiskFile};
 
@@ -169,7 +170,9 @@ impl<D: Disk> Log<D> {
     ) -> Result<Recovered<D>, LogError> {
         let owner = lead.header().owner;
         let spares = SparePool::open(disk.clone(), config)?;
-        let active = segment::begin(&disk, &spares, lead, config.segment_size_bytes, 0)?;
+        let active = segment::begin(&disk, &spares, lead, (config.segment_size_bytes, 0), &mut || {
+            false
+        })?;
         made::note(&disk, active.number)?;
         made::note_in_identity(&disk, owner.node)?;
         segments.push(active.number);
@@ -191,6 +194,7 @@ impl<D: Disk> Log<D> {
             index: SharedIndex::new(replay.index),
             buffer: BatchBuffer::default(),
             is_stopped: false,
+            patience: Patience::default(),
         };
         Ok(Recovered {
             owner,

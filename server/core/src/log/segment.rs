@@ -1,5 +1,7 @@
 //! The active segment, and the creation of the next one.
 
+use std::io::ErrorKind;
+
 use raftkv_raft::simulation::planted;
 
 use super::error::{LogError, io_error};
@@ -27,13 +29,14 @@ impl<F: DiskFile> Segment<F> {
 }
 
 /// Begins a segment with `lead` and space for a batch of `batch_bytes`. Uses a spare if one is ready,
-/// otherwise a new file of normally `usual_bytes`. Lead and name are durable on return.
+/// otherwise a new file of normally `usual_bytes`. Lead and name are durable on return. If that file does not
+/// fit, `wait` returns whether to try again.
 pub(super) fn begin<D: Disk>(
     disk: &D,
     spares: &SparePool<D>,
     lead: &mut Lead,
-    usual_bytes: u64,
-    batch_bytes: u64,
+    (usual_bytes, batch_bytes): (u64, u64),
+    wait: &mut dyn FnMut() -> bool,
 ) -> Result<Segment<D::File>, LogError> {
     lead.fill_block();
     let number = lead.header().number;
@@ -57,13 +60,15 @@ pub(super) fn begin<D: Disk>(
             let file = disk.open(&name).map_err(io_error("opening", &name))?;
             (name, origin, file, size_bytes)
         }
-        None => {
+        None => loop {
             let name = names::unfinished_segment(number);
             let usual_bytes = usual_bytes.min(spares.most_new_bytes()?);
             let size_bytes = SegmentSizes { usual_bytes, ..sizes }.in_a_hurry();
-            let file = zero_filled(disk, &name, size_bytes)?;
-            (name, Origin::ZeroFilled, file, size_bytes)
-        }
+            match zero_filled(disk, &name, size_bytes) {
+                Err(error) if error.is_full() && remove_unfinished(disk, &name) && wait() => {}
+                file => break (name, Origin::ZeroFilled, file?, size_bytes),
+            }
+        },
     };
     write_lead(&file, &unfinished, lead.finish(origin, size_bytes))?;
     let name = publish(disk, &unfinished, number)?;
@@ -74,6 +79,13 @@ pub(super) fn begin<D: Disk>(
         end: lead.end(),
         size_bytes,
     })
+}
+
+/// Returns whether the file is gone.
+fn remove_unfinished(disk: &impl Disk, name: &str) -> bool {
+    disk.remove(name)
+        .err()
+        .is_none_or(|error| error.kind() == ErrorKind::NotFound)
 }
 
 fn write_lead(file: &impl DiskFile, name: &str, lead: &[u8]) -> Result<(), LogError> {

@@ -5,9 +5,9 @@
 
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Weak};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
@@ -24,6 +24,32 @@ const MARK_AFTER: Duration = Duration::from_millis(50);
 const SPARES_REST: Duration = Duration::from_millis(10);
 /// Size at which a batch is closed and synced, so that the first writes do not wait for a long queue.
 const BATCH_BYTES: u64 = 8 << 20;
+
+/// Pause between two attempts to create a segment on a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_millis(100);
+
+/// Lets a log wait for disk space while its [`LogThread`] exists. To the node, that is a disk which hangs.
+#[derive(Debug, Default)]
+pub(super) struct Patience(Weak<()>);
+
+impl Patience {
+    /// A function that pauses before another attempt, or returns `false`.
+    pub(super) fn pauses(&self) -> impl FnMut() -> bool {
+        let mut is_first = true;
+        move || {
+            if self.0.strong_count() == 0 {
+                return false;
+            }
+            if std::mem::take(&mut is_first) {
+                tracing::warn!(
+                    "the disk is full, so the log waits; nothing is lost. Free disk space, or enlarge the volume"
+                );
+            }
+            std::thread::sleep(FULL_DISK_PAUSE);
+            true
+        }
+    }
+}
 
 /// Jobs of the thread, executed in order.
 enum Job {
@@ -58,6 +84,8 @@ pub enum LogReport {
 #[derive(Debug)]
 pub struct LogThread {
     queue: Sender<Job>,
+    /// Dropped to end a wait for disk space.
+    patience: Arc<()>,
     queued_bytes: Arc<AtomicU64>,
     writer: JoinHandle<Result<(), LogError>>,
     spares: JoinHandle<()>,
@@ -72,7 +100,7 @@ impl LogThread {
     /// # Errors
     /// When the system can not create a thread.
     pub fn spawn<D: Disk>(
-        log: Log<D>,
+        mut log: Log<D>,
         report: impl FnMut(Result<LogReport, LogError>) + Send + 'static,
     ) -> io::Result<LogThread>
     where
@@ -81,6 +109,8 @@ impl LogThread {
         let (queue, waiting) = mpsc::channel();
         let (wake_spares, wake) = mpsc::channel();
         let pool = log.spare_pool();
+        let patience = Arc::new(());
+        log.patience = Patience(Arc::downgrade(&patience));
         let spares = Builder::new()
             .name("log spares".into())
             .spawn(move || prepare_spares(&pool, &wake))?;
@@ -95,6 +125,7 @@ impl LogThread {
         let writer = Builder::new().name("log".into()).spawn(move || writer.run())?;
         Ok(LogThread {
             queue,
+            patience,
             queued_bytes,
             writer,
             spares,
@@ -137,7 +168,7 @@ impl LogThread {
     /// # Errors
     /// [`LogError::Stopped`] when an error was reported, now or earlier.
     pub fn stop(self) -> Result<(), LogError> {
-        drop(self.queue);
+        drop((self.queue, self.patience));
         let outcome = self.writer.join().unwrap_or(Err(LogError::Stopped));
         // The end of the writer also ends the spares thread. A panic in that one would not harm any segment.
         let _ = self.spares.join();
@@ -257,7 +288,8 @@ fn prepare_spares<D: Disk>(pool: &SparePool<D>, wake: &Receiver<()>) {
         Ok(()) | Err(RecvTimeoutError::Timeout) => ControlFlow::Continue(()),
     };
     loop {
-        if let Err(error) = pool.prepare(&mut rest) {
+        // On a full disk, the next segment causes another attempt.
+        if let Some(error) = pool.prepare(&mut rest).err().filter(|error| !error.is_full()) {
             tracing::warn!(
                 error = error.reason(),
                 "failed to prepare a spare log segment; the log will create the next one \

@@ -247,9 +247,8 @@ impl Formed {
                 }
                 self.integrity.files_checked(now, checked, out);
             }
-            Input::Sealed { store, memtable } => {
-                self.flushes.sealed(&mut self.core, now, (store, memtable), out)
-            }
+            Input::Sealed { store, memtable } => self.flushes.sealed(&self.core, now, (store, memtable), out),
+            Input::FlushLacksSpace { store } => self.flushes.lacks_space(&mut self.core, now, store),
             Input::MemtableFlushed {
                 store,
                 memtable,
@@ -590,7 +589,7 @@ impl Formed {
         self.idle.poll(&mut self.core, now);
         self.release_flushed(out);
         self.freeze_if_due(now, out);
-        self.flushes.flush_sealed(&mut self.core, now, out);
+        self.flushes.flush_sealed(&self.core, now, out);
         self.discarding.submit(&self.flushes, now, out);
         self.lookups.submit(&self.core, out);
         self.ranges.submit(&mut self.core, now, out);

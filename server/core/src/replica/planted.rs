@@ -112,8 +112,12 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower without room for a merge stores deletes until its disk is full (R104)",
     ),
     (
-        "flush_begins_without_room",
-        "a flush begins although it may fill the disk (R104)",
+        "full_disk_ends_a_flush",
+        "a flush that finds the disk full stops the node (R37)",
+    ),
+    (
+        "memtable_ingested_twice",
+        "a flush that has found the disk full after its ingest repeats that (R37)",
     ),
     (
         "own_entry_expires_keys_without_room",

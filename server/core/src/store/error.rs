@@ -5,8 +5,10 @@ use std::io;
 use rustix::io::Errno;
 use thiserror::Error;
 
+use crate::disk::is_full;
+
 /// Reason why the store's files (LSM store, history, pointer) cannot be used. After a failed write the
-/// process stops, because the content of the disk is unknown (R37).
+/// process stops, because the content of the disk is unknown (R37). A flush that only lacks space is repeated.
 #[derive(Debug, Error)]
 #[allow(missing_docs)]
 pub enum StoreError {
@@ -84,14 +86,27 @@ impl StoreError {
     pub(crate) fn is_full(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
-            StoreError::Io { source, .. } => {
-                matches!(
-                    source.kind(),
-                    io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-                )
-            }
+            StoreError::Io { source, .. } => is_full(source),
             StoreError::Engine { what, .. } => what == DISK_FULL,
             _ => false,
+        }
+    }
+
+    /// Returns whether the failed operation can be repeated when the disk has space. A failed sync may have dropped
+    /// earlier writes, so it counts only if their file is discarded, as those of the LSM store are (R37).
+    pub(crate) fn only_lacks_space(&self) -> bool {
+        match self {
+            StoreError::BaseFull { .. } => true,
+            StoreError::Io { action, source, .. } => is_full(source) && !action.starts_with("syncing"),
+            _ => false,
+        }
+    }
+
+    /// This error, for an operation that has taken effect and must not be repeated.
+    pub(super) fn after_the_commit(self) -> StoreError {
+        match self.only_lacks_space() {
+            true => self.while_changing_tables(),
+            false => self,
         }
     }
 

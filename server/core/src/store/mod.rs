@@ -107,6 +107,7 @@ pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;
 pub use error::StoreError;
 pub(crate) use error::is_disk_fault;
+pub(crate) use flush::continue_flush;
 pub use flush::pressure::Pressure;
 pub use flush::{FlushReport, flush_memtable, rewrite_flush_metadata};
 pub use memory::memtables::ImmutableMemtable;

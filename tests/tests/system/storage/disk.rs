@@ -4,6 +4,7 @@ mod deletes;
 mod followers;
 mod giving_way;
 mod snapshots;
+mod taken;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -148,15 +149,7 @@ fn full_disk_costs_no_acknowledged_write() {
     cluster.start_all();
     cluster.wait_until_ready();
     let acknowledged = fill(cluster.node(0));
-    if !cluster.node_mut(0).is_running() {
-        let output = cluster.node(0).output();
-        assert!(
-            output.contains("space") || output.contains("the disk is full"),
-            "a node that stops reports the reason: {}",
-            cluster.node(0).output_tail()
-        );
-        assert!(!output.contains("panicked"), "{}", cluster.node(0).output_tail());
-    }
+    assert!(cluster.node(0).is_running(), "{}", cluster.node(0).output_tail());
     cluster.kill9_all();
     disk.grow();
     cluster.start_all();

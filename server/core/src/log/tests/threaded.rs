@@ -119,3 +119,40 @@ fn d01_a_failed_sync_is_reported_once_and_nothing_after_it() {
     assert!(matches!(thread.stop(), Err(LogError::Stopped)));
     assert!(reports.recv().is_err(), "nothing follows the error");
 }
+
+#[test]
+fn a_write_waits_for_disk_space_until_the_thread_is_stopped() {
+    for is_freed in [true, false] {
+        let disk = SimulatedDisk::new(1);
+        let mut model = Model::new();
+        let log = create(&disk);
+        disk.limit_free_bytes(Some(1000));
+        let (report, reports) = mpsc::channel();
+        let thread = LogThread::spawn(log, move |outcome| report.send(outcome).unwrap()).unwrap();
+        let before = disk.operations();
+        // It is larger than a segment.
+        thread.write(model.commands(40, 5000));
+        assert!(matches!(
+            reports.recv_timeout(DEADLINE),
+            Ok(Ok(LogReport::Writing))
+        ));
+        let deadline = Instant::now() + DEADLINE;
+        while disk.operations() < before + 30 {
+            assert!(Instant::now() < deadline && reports.try_recv().is_err());
+            std::thread::yield_now();
+        }
+        if !is_freed {
+            assert!(matches!(thread.stop(), Err(LogError::Stopped)));
+            assert!(matches!(reports.recv(), Ok(Err(error)) if error.is_full()));
+            continue;
+        }
+        disk.limit_free_bytes(None);
+        assert!(matches!(
+            reports.recv_timeout(DEADLINE),
+            Ok(Ok(LogReport::Persisted(_)))
+        ));
+        thread.stop().unwrap();
+        disk.power_lost();
+        expect(&open(&disk), &model);
+    }
+}

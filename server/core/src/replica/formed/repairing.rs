@@ -80,6 +80,7 @@ impl Formed {
             }
             Input::Sealed { .. }
             | Input::MemtableFlushed { .. }
+            | Input::FlushLacksSpace { .. }
             | Input::Scrubbed { .. }
             | Input::LookedUp { .. } => {}
             other => return Some(other),

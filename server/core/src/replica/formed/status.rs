@@ -27,7 +27,7 @@ impl Formed {
             main,
             self.state_repair().and_then(|repair| repair.obstacle),
             self.reachability.explanation(core, now),
-            core.waits.explanation(now),
+            core.waits.explanation(now).filter(|_| !core.space.flush_waits()),
         ];
         Status {
             name: core.config.introduction.name.clone(),
@@ -134,6 +134,11 @@ fn is_counted(core: &Core) -> bool {
 
 /// Problem that an operator should fix although the node is ready.
 fn hindrance(core: &Core) -> Option<String> {
+    if core.is_disk_exhausted() {
+        return Some(
+            "its disk is full: all writes are refused while this node leads; free disk space, or enlarge the volume".to_owned(),
+        );
+    }
     let disk = core.space.is_low().then_some(
         "its disk is nearly full: puts are refused while this node leads, so another node should lead; \
          free disk space",

@@ -67,6 +67,8 @@ pub enum Input {
         memtable: MemtableNumber,
         history: HistoryStatistics,
     },
+    /// The seal or the flush of a memtable has found the disk full. It can be repeated.
+    FlushLacksSpace { store: StoreNumber },
     /// Number of tombstones in the LSM store.
     Tombstones { rows: u64 },
     /// The log starts after this entry now.

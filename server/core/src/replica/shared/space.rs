@@ -8,8 +8,10 @@
 //! | below an eighth | stores no puts |
 //!
 //! Only a merge frees the space of deleted rows. What merges need beyond an eighth of the reserve is added to each of these
-//! limits. If no merge fits, deletes only take space. The leader then keeps the last quarter by accepting no write at all,
-//! and each node postpones a flush that may not fit.
+//! limits. If no merge fits, deletes only take space. The leader then keeps the last quarter by accepting no write at all.
+//!
+//! These limits rest on estimates, and another program can take the space. A flush that finds the disk full waits, and the
+//! disk counts as exhausted meanwhile.
 
 use std::time::Duration;
 
@@ -26,6 +28,10 @@ pub struct DiskStatistics {
     pub is_low: bool,
 }
 
+/// The refusal of all writes.
+pub(crate) const EXHAUSTED: &str = "the disk has no room to flush or merge the tables, so even deletes would fill it; nothing \
+    was changed, and nothing expires. Reads still work. Free disk space, or enlarge the volume";
+
 /// Free space before the first measurement.
 const UNKNOWN: u64 = u64::MAX;
 
@@ -40,8 +46,11 @@ const MOST_DELETED_BYTES: u64 = 1 << 30;
 /// The fraction of the reserve that an exhausted disk keeps for starts and elections, whose entries also expire keys.
 const LAST_OF_RESERVE: u64 = 4;
 
-/// The part of that which a flush leaves for the log, and for the events of the next memtable.
-const BESIDE_A_FLUSH_OF_RESERVE: u64 = 16;
+/// The fraction of the reserve that one delete may take while no majority has room.
+const DELETED_OF_RESERVE: u64 = 16;
+
+/// Longest pause of a flush that has found the disk full. Each attempt fills the disk for a moment.
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
 /// Without room for merges, memtables may take this fraction of the reserve. A merge that fails leaves a quarter of it, and
 /// their flush needs half of that.
@@ -130,6 +139,17 @@ enum Room {
     Low,
 }
 
+/// A flush that has found the disk full.
+#[derive(Clone, Copy, Debug)]
+struct Postponed {
+    /// Time of its first failure.
+    since: Time,
+    /// Time of its next attempt, unless space appears; `None`: that attempt has begun.
+    until: Option<Time>,
+    /// The free space before its last attempt.
+    free_bytes: u64,
+}
+
 /// Free space and reserve.
 #[derive(Clone, Debug)]
 pub(crate) struct Space {
@@ -144,8 +164,7 @@ pub(crate) struct Space {
     reserve_bytes: u64,
     /// Space that merges need beyond their part of the reserve.
     merge_bytes: u64,
-    /// Space for the flush of the frozen memtable, until it begins.
-    flush_bytes: u64,
+    postponed: Option<Postponed>,
     /// Time until which the disk of another member counts as nearly full.
     member_low_until: Time,
     is_recovering: bool,
@@ -163,7 +182,7 @@ impl Space {
             deleting_bytes: 0,
             reserve_bytes,
             merge_bytes: 0,
-            flush_bytes: 0,
+            postponed: None,
             member_low_until: Time(0),
             is_recovering: false,
             voters: Voters::default(),
@@ -187,6 +206,7 @@ impl Space {
         (self.spent_bytes, self.appended_bytes) = (0, 0);
         self.deleting_bytes /= 2;
         self.room = match self.room {
+            _ if self.flush_waits() => Room::Low,
             Room::Enough if self.spare_bytes() < self.reserve_bytes => Room::Low,
             Room::Doubtful | Room::Low if free_bytes < self.enough_bytes() => Room::Low,
             Room::Enough | Room::Doubtful | Room::Low => Room::Enough,
@@ -329,7 +349,7 @@ impl Space {
             .saturating_sub(self.spent_bytes.max(self.deleting_bytes) + self.reserve_bytes / LAST_OF_RESERVE);
         // Reports do not say how much a nearly full voter has left.
         let room = match self.voters.lack {
-            Some(_) => room.min(self.reserve_bytes / BESIDE_A_FLUSH_OF_RESERVE),
+            Some(_) => room.min(self.reserve_bytes / DELETED_OF_RESERVE),
             None => room,
         };
         (self.reserve_bytes > 0 && room < MOST_DELETED_BYTES).then_some(room.max(LEAST_DELETED_BYTES))
@@ -340,10 +360,10 @@ impl Space {
         (self.reserve_bytes.max(self.free_bytes / 8) / 3).max(LEAST_DELETED_BYTES)
     }
 
-    /// Returns whether the tables are too large to be merged on this disk. Only another program, or a release without the
+    /// Returns whether the tables are too large to be merged on this disk, or not even a flush fits. Only another program, or a release without the
     /// reserve for merges, leaves so little for long.
     pub(crate) fn lacks_room_for_merges(&self) -> bool {
-        self.free_bytes < self.merge_bytes
+        self.free_bytes < self.merge_bytes || self.flush_waits()
     }
 
     /// The space for the end of a lease and for the last entries.
@@ -353,37 +373,50 @@ impl Space {
 
     /// Returns whether no further entry fits until an operator frees space.
     pub(crate) fn is_exhausted(&self, leased_keys: (u64, u64)) -> bool {
-        self.lacks_room_for_merges() && self.free_bytes < self.last_bytes(leased_keys).max(self.flush_bytes)
+        self.lacks(self.last_bytes(leased_keys))
     }
 
     /// Returns whether the disk can be exhausted when the accepted writes and the memtables are flushed.
     pub(crate) fn may_be_exhausted(&self, unflushed_bytes: u64, leased_keys: (u64, u64)) -> bool {
-        let needed = self.spent_bytes + flushed_bytes(unflushed_bytes);
-        self.lacks_room_for_merges() && self.free_bytes < needed + self.last_bytes(leased_keys)
+        self.lacks(self.spent_bytes + flushed_bytes(unflushed_bytes) + self.last_bytes(leased_keys))
     }
 
-    /// Notes the space for the flush of a frozen memtable, whose entries had `log_bytes`. The keys that entries do not name
-    /// were checked against the last quarter, or have expired in small portions. A small flush may use most of that quarter,
-    /// because it frees log and history.
-    pub(crate) fn expect_flush(&mut self, memtable_bytes: u64, log_bytes: u64) {
-        let of_unnamed = 2 * flushed_bytes(memtable_bytes) + self.reserve_bytes / BESIDE_A_FLUSH_OF_RESERVE;
-        let of_unnamed = of_unnamed.min(self.reserve_bytes / LAST_OF_RESERVE);
-        self.flush_bytes = of_unnamed.max(flushed_bytes(memtable_bytes.min(log_bytes)));
+    /// Returns whether `bytes` do not fit, and no merge can change that.
+    fn lacks(&self, bytes: u64) -> bool {
+        self.flush_waits() || self.free_bytes < self.merge_bytes.min(bytes)
     }
 
-    /// Forgets that space, because the flush has begun or is not needed any more.
-    pub(crate) fn expect_no_flush(&mut self) {
-        self.flush_bytes = 0;
+    /// Notes that a step of the flush has found the disk full. The pause grows with the time for which it has waited.
+    pub(crate) fn postpone_flush(&mut self, now: Time) {
+        let since = self.postponed.map_or(now, |postponed| postponed.since);
+        self.postponed = Some(Postponed {
+            since,
+            until: Some(now.after(now.since(since).min(LONGEST_PAUSE))),
+            free_bytes: self.free_bytes,
+        });
     }
 
-    /// Returns whether the disk has room for the events of a memtable of this size.
-    pub(crate) fn has_room_for_events(&self, memtable_bytes: u64) -> bool {
-        memtable_bytes + self.reserve_bytes / BESIDE_A_FLUSH_OF_RESERVE < self.free_bytes
+    /// Ends that pause if it is over, or if the last measurement has found a quarter more space.
+    pub(crate) fn admit_flush_if_due(&mut self, now: Time) {
+        if let Some(postponed) = &mut self.postponed {
+            let has_grown = self.free_bytes - self.free_bytes / 5 > postponed.free_bytes;
+            postponed.until.take_if(|until| has_grown || *until <= now);
+        }
     }
 
-    /// Returns whether the expected flush has to wait for space. One that fills the disk would stop the node.
-    pub(crate) fn postpones_flush(&self) -> bool {
-        self.lacks_room_for_merges() && self.free_bytes < self.flush_bytes
+    /// Returns whether the next step of a flush may begin.
+    pub(crate) fn may_flush(&self) -> bool {
+        self.postponed.is_none_or(|postponed| postponed.until.is_none())
+    }
+
+    /// Returns whether a flush has found the disk full, and has not ended since.
+    pub(crate) fn flush_waits(&self) -> bool {
+        self.postponed.is_some()
+    }
+
+    /// Notes that the flush is complete, or not needed any more.
+    pub(crate) fn end_flush(&mut self) {
+        self.postponed = None;
     }
 
     /// Counts a write or a flush on a disk without room, until the next measurement.
@@ -436,6 +469,9 @@ impl Space {
 
     /// Error message for refused puts.
     pub(crate) fn explanation(&self) -> String {
+        if self.is_exhausted((0, 0)) {
+            return EXHAUSTED.to_owned();
+        }
         if let Some(lack) = self.lack_of_voters() {
             return lack + "; nothing was written";
         }
@@ -528,22 +564,25 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_waits_if_it_may_not_fit_and_only_without_room_for_merges() {
-        let postpones = |for_merges_mib: u64, free_mib: u64, memtable_kib: u64, log_kib: u64| {
-            let mut space = Space::new(32 << 20);
-            space.keep_for_merges(for_merges_mib << 20);
-            space.measured(free_mib << 20);
-            space.expect_flush(memtable_kib << 10, log_kib << 10);
-            assert!(!space.postpones_flush() || space.is_exhausted((0, 0)));
-            space.postpones_flush()
-        };
-        assert!(postpones(40, 4, 500, 1), "expiries");
-        assert!(!postpones(40, 4, 200, 1));
-        assert!(postpones(40, 2, 1, 1));
-        assert!(!postpones(40, 8, 50_000, 1), "an accepted delete of a range");
-        assert!(postpones(40, 9, 2000, 2000), "puts");
-        assert!(!postpones(40, 9, 100, 50_000), "puts of the same keys");
-        assert!(!postpones(0, 4, 500, 500));
+    fn a_flush_that_finds_the_disk_full_pauses_ever_longer_until_space_appears() {
+        let at = |seconds| Time(0).after(Duration::from_secs(seconds));
+        let mut space = Space::new(0);
+        space.measured(1000);
+        let mut attempts = Vec::new();
+        for second in 0..100 {
+            space.measured(if second < 97 { 1000 } else { 1300 });
+            space.admit_flush_if_due(at(second));
+            if space.may_flush() {
+                attempts.push(second);
+                space.postpone_flush(at(second));
+            }
+        }
+        assert_eq!(attempts, [0, 1, 2, 4, 8, 16, 32, 62, 92, 97]);
+        assert!(space.is_low() && space.is_exhausted((0, 0)));
+        assert_eq!(space.explanation(), EXHAUSTED);
+        space.end_flush();
+        space.measured(1300);
+        assert!(space.may_flush() && !space.is_low() && !space.is_exhausted((0, 0)));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 //! ```
 //! Nothing here blocks: effects start a step, and the event that reports its end starts the next one. Each
 //! step begins only after the previous one is durable, so every state that a crash leaves can be recovered.
+//! A step that finds the disk full is repeated after a later measurement of the free space.
 //!
 //! # Invariants
 //! * History explains at least everything that the LSM store holds.
@@ -18,7 +19,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use raftkv_protocol::{CheckedCommand, Command, Revision, decode_command};
-use raftkv_raft::simulation::{mark, mutant, planted};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 
 use super::answer_limits::AnswerLimits;
@@ -61,6 +62,8 @@ pub(crate) struct Need {
 #[derive(Debug)]
 enum Phase {
     Idle,
+    /// The seal has found the disk full.
+    Unsealed(Arc<ImmutableMemtable>),
     Sealing(Arc<ImmutableMemtable>),
     /// The events are durable. Some entries may be applied but not yet durable in this node's log.
     Sealed(Arc<ImmutableMemtable>),
@@ -143,9 +146,10 @@ impl FlushCycle {
     pub(crate) fn in_progress(&self) -> Option<MemtableNumber> {
         match &self.phase {
             Phase::Idle => None,
-            Phase::Sealing(immutable) | Phase::Sealed(immutable) | Phase::Flushing { immutable, .. } => {
-                Some(immutable.number())
-            }
+            Phase::Unsealed(immutable)
+            | Phase::Sealing(immutable)
+            | Phase::Sealed(immutable)
+            | Phase::Flushing { immutable, .. } => Some(immutable.number()),
         }
     }
 
@@ -230,12 +234,10 @@ impl FlushCycle {
     /// Returns whether `entry` must wait for the current flush, because the memtables are full or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
-    /// start before its end. A leader whose flush is postponed applies what it can, so that reads work.
+    /// start before its end. A leader whose flush waits for space applies what fits in memory, so that reads work.
     pub(crate) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
         let leads = core.raft.role() == RoleName::Leader;
-        let active = || core.store.memtables_bytes().1;
-        if core.store.is_within_entry()
-            || (leads && core.space.postpones_flush() && core.space.has_room_for_events(active()))
+        if core.store.is_within_entry() || (leads && core.space.flush_waits() && core.store.fits_in_memory())
         {
             return false;
         }
@@ -290,19 +292,36 @@ impl FlushCycle {
         self.last_trim.frozen(now);
         let immutable = core.store.freeze(configurations, bootstrap);
         mark("memtable frozen");
-        core.space.expect_flush(immutable.size_bytes(), self.log_bytes);
         self.frozen_at = now;
         self.frozen_through = core.applied();
         self.frozen_oldest = core.store.oldest_kept();
         self.log_bytes = 0;
         self.log_writes = 0;
         self.mark(core.applied());
+        self.seal(core, immutable, out);
+        planted!("log_cut_before_the_flush" => out.push(Output::CutLog { keep_from: core.applied() }));
+    }
+
+    fn seal(&mut self, core: &Core, immutable: Arc<ImmutableMemtable>, out: &mut Outbox) {
         out.push(Output::Seal {
             store: core.store_number,
             memtable: immutable.number(),
         });
-        planted!("log_cut_before_the_flush" => out.push(Output::CutLog { keep_from: core.applied() }));
         self.phase = Phase::Sealing(immutable);
+    }
+
+    /// Handles a seal or a flush that has found the disk full. It waits for a later measurement.
+    pub(crate) fn lacks_space(&mut self, core: &mut Core, now: Time, store: StoreNumber) {
+        if store != core.store_number {
+            return;
+        }
+        self.phase = match &self.phase {
+            Phase::Sealing(immutable) => Phase::Unsealed(immutable.clone()),
+            Phase::Flushing { immutable, .. } => Phase::Sealed(immutable.clone()),
+            Phase::Idle | Phase::Unsealed(_) | Phase::Sealed(_) => return,
+        };
+        mark("flush waits for space");
+        core.space.postpone_flush(now);
     }
 
     /// Reduces a limit by up to a quarter, depending on this node's position in the member list. All members
@@ -329,7 +348,7 @@ impl FlushCycle {
     /// Handles the end of a sync of history: the memtable may now be flushed.
     pub(crate) fn sealed(
         &mut self,
-        core: &mut Core,
+        core: &Core,
         now: Time,
         (store, memtable): (StoreNumber, MemtableNumber),
         out: &mut Outbox,
@@ -351,18 +370,17 @@ impl FlushCycle {
     }
 
     /// Flushes the frozen memtable, once the log holds all of its entries durably and the disk has room.
-    pub(crate) fn flush_sealed(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
-        let Phase::Sealed(immutable) = &self.phase else {
-            return;
+    pub(crate) fn flush_sealed(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        let immutable = match &self.phase {
+            _ if !core.space.may_flush() => return,
+            Phase::Unsealed(immutable) => return self.seal(core, immutable.clone(), out),
+            Phase::Sealed(immutable) => immutable,
+            Phase::Idle | Phase::Sealing(_) | Phase::Flushing { .. } => return,
         };
         if immutable.flush_metadata().applied.index > core.raft.persisted_index() {
             mark("flush waits for the log");
             return;
         }
-        if core.space.postpones_flush() && !mutant("flush_begins_without_room") {
-            return;
-        }
-        core.space.expect_no_flush();
         let immutable = immutable.clone();
         out.push(Output::FlushMemtable {
             store: core.store_number,
@@ -398,6 +416,7 @@ impl FlushCycle {
             "the memtable that was flushed is the one being flushed"
         );
         self.rate.observe(immutable.size_bytes(), now.since(*since));
+        core.space.end_flush();
         if core.space.lacks_room_for_merges() {
             core.space.note_unmeasured(immutable.size_bytes());
         }
@@ -431,6 +450,7 @@ impl FlushCycle {
     pub(crate) fn space_measured(&mut self, core: &mut Core, now: Time, free_bytes: u64, out: &mut Outbox) {
         let was_low = core.space.is_low();
         core.space.measured(free_bytes);
+        core.space.admit_flush_if_due(now);
         core.store.set_disk_budget(core.space.most_memtables_bytes());
         let reserve_bytes = core.space.statistics().reserve_bytes;
         match (was_low, core.space.is_low()) {
@@ -546,7 +566,7 @@ impl FlushCycle {
 
     /// Begins anew with another state. A repaired leader keeps its log, and so the trim that it has proposed.
     pub(crate) fn state_replaced(&mut self, core: &mut Core, now: Time) {
-        core.space.expect_no_flush();
+        core.space.end_flush();
         *self = FlushCycle {
             trim_proposed: self.trim_proposed,
             ..FlushCycle::new(core, core.raft.base().index, now)

@@ -395,29 +395,26 @@ fn a_flush_waits_for_room_while_its_leader_serves_reads() {
     let pending = |cluster: &Cluster| cluster.node(leader).store().unwrap().pending_flushes();
     let is_seal = |input: &Input| matches!(input, Input::Sealed { .. });
     cluster.slow_down(leader, is_seal, Duration::from_millis(500));
-    // One memtable is frozen, the next is full, and the last entry waits for it.
-    for key in ["a", "b", "c"] {
+    // One memtable is frozen, and the next is full.
+    for key in ["a", "b"] {
         cluster.ask(leader, put(key, &value(b'x')));
         cluster.run_for(Duration::from_millis(50));
     }
-    let measure = |cluster: &mut Cluster, bytes| {
-        let for_merges = 10 * RESERVE;
-        (0..3).for_each(|machine| cluster.tell(machine, Input::FreeSpace { bytes, for_merges }));
-    };
-    let finds_last =
-        |cluster: &mut Cluster| found(&cluster.call(leader, get("c", Consistency::Stale))).is_some();
     // No other voter can take over.
     (1..3).for_each(|next| cluster.stall_disk((leader + next) % 3));
-    measure(&mut cluster, RESERVE / 5);
-    cluster.run_for(Duration::from_secs(1));
-    assert!(!finds_last(&mut cluster), "its events would not fit");
-    measure(&mut cluster, RESERVE);
-    cluster.run_for(Duration::from_secs(1));
+    cluster.leave_free(leader, 0);
+    for _ in 0..3 {
+        cluster.run_for(Duration::from_secs(1));
+        cluster.measure(leader, 0);
+    }
     assert_eq!((cluster.leader(), pending(&cluster)), (Some(leader), 1));
-    assert!(finds_last(&mut cluster));
+    assert!(found(&cluster.call(leader, get("b", Consistency::Linearizable))).is_some());
+    assert_eq!(code(&cluster.call(leader, delete("a"))), Some(ErrorCode::NoSpace));
     (1..3).for_each(|next| cluster.resume_disk((leader + next) % 3));
-    measure(&mut cluster, 100 * RESERVE);
+    cluster.leave_free(leader, 100 * RESERVE);
     cluster.run_until("the flush", |cluster| pending(cluster) == 0);
+    cluster.measure(leader, 100 * RESERVE);
+    assert_eq!(code(&cluster.call(leader, put("a", "again"))), None);
 }
 
 #[test]

@@ -35,6 +35,11 @@ impl Store {
         }
     }
 
+    /// Returns whether the active memtable is within the memory for all memtables, whatever the disk allows.
+    pub(crate) fn fits_in_memory(&self) -> bool {
+        self.memtables_bytes().1 < self.config.memtables_bytes
+    }
+
     /// The budget of the memtables if the bulk of large values is charged `extra` more times, in bytes.
     fn memtables_budget(&self, extra: u64) -> u64 {
         let whole = self.config.memtables_bytes;

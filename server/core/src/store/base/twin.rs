@@ -75,6 +75,7 @@ struct State {
     files: Files,
     /// Number of rows that the next ingest accepts before it fails.
     fail_after: Option<u64>,
+    is_full: bool,
     /// Number of steps until the simulated process dies.
     crash_after: Option<u64>,
     has_crashed: bool,
@@ -192,6 +193,11 @@ impl TwinBase {
     /// Makes the next ingest fail after this many rows, once. If it has fewer rows, it fails at the end.
     pub fn fail_next_ingest(&self, after_rows: u64) {
         self.state().fail_after = Some(after_rows);
+    }
+
+    /// Makes each ingest find the disk full before its commit, or ends that.
+    pub fn set_full(&self, is_full: bool) {
+        self.state().is_full = is_full;
     }
 
     /// Makes the process crash within an ingest after this many more steps, counted over all ingests.
@@ -345,6 +351,11 @@ impl Base for TwinBase {
             ingested.push(row);
         }
         fail_if_due(fail_after.map(|_| 0))?;
+        if self.state().is_full {
+            return Err(StoreError::BaseFull {
+                action: "writing rows",
+            });
+        }
         self.commit(ingested)
     }
 

@@ -19,13 +19,13 @@ use std::iter::Peekable;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use crate::disk::Disk;
 use crate::store::base::{Base, BaseView, Row};
 use crate::store::compression::with_prefix;
 use crate::store::error::StoreError;
-use crate::store::history::{CompressedValues, ImageWriter};
+use crate::store::history::{CompressedValues, History, ImageWriter};
 use crate::store::memory::held_rows::HeldRow;
 use crate::store::memory::layer::SortedRows;
 use crate::store::memory::memtables::ImmutableMemtable;
@@ -70,12 +70,58 @@ pub fn flush_memtable<B: Base, D: Disk>(
     images: ImageWriter<D>,
     rest: &mut dyn FnMut(u64),
 ) -> Result<FlushReport, StoreError> {
+    ingest(
+        immutable,
+        base,
+        &images.history(),
+        Images::Writing(Box::new(images)),
+        rest,
+    )
+}
+
+/// Like [`flush_memtable`], but leaves out the steps that an attempt on a full disk has completed.
+pub(crate) fn continue_flush<B: Base, D: Disk>(
+    immutable: &ImmutableMemtable,
+    (base, history): (&B, &History<D>),
+    most_image_bytes: Option<u64>,
+    rest: &mut dyn FnMut(u64),
+) -> Result<FlushReport, StoreError> {
+    let memtable = immutable.number();
+    let Some(past_given_up) = history.finished_images(memtable) else {
+        let images = history.image_writer(memtable, most_image_bytes)?;
+        return flush_memtable(immutable, base, images, rest);
+    };
+    if history.is_ingested(memtable) && !mutant("memtable_ingested_twice") {
+        return Ok(FlushReport {
+            past_given_up,
+            ..FlushReport::default()
+        });
+    }
+    ingest(immutable, base, history, Images::Durable(past_given_up), rest)
+}
+
+/// The before-images of a flush.
+enum Images<D: Disk> {
+    Writing(Box<ImageWriter<D>>),
+    /// See [`FlushReport::past_given_up`].
+    Durable(Option<Revision>),
+}
+
+fn ingest<B: Base, D: Disk>(
+    immutable: &ImmutableMemtable,
+    base: &B,
+    history: &History<D>,
+    images: Images<D>,
+    rest: &mut dyn FnMut(u64),
+) -> Result<FlushReport, StoreError> {
     let flush_metadata = Row {
         key: Bytes::from_static(flush_metadata::ROW_KEY),
         value: Some(immutable.flush_metadata().encode()),
     };
-    let history = images.history();
-    let mut compressed = images.take_compressed_values();
+    let (mut compressed, images, past_given_up) = match images {
+        Images::Writing(images) => (images.take_compressed_values(), Some(*images), None),
+        Images::Durable(past_given_up) => (CompressedValues::default(), None, past_given_up),
+    };
     let _alone = base.lock_for_update();
     let view = base.view()?;
     let summary = summary_row(immutable, &view)?;
@@ -88,16 +134,22 @@ pub fn flush_memtable<B: Base, D: Disk>(
         values: Box::new(std::iter::empty()),
         unpaced_bytes: 0,
         view,
-        oldest_kept: immutable.flush_metadata().oldest_kept.min(images.oldest_kept()),
-        images: Some(images),
+        oldest_kept: immutable
+            .flush_metadata()
+            .oldest_kept
+            .min(history.trimmed_before()),
+        images,
         next_chunk: FIRST_KEYS,
         ready: VecDeque::new(),
         hints: BTreeMap::new(),
         last: last.peekable(),
-        report: FlushReport::default(),
+        report: FlushReport {
+            past_given_up,
+            ..FlushReport::default()
+        },
         rest,
     };
-    planted!("flush_split_in_two" => return planted::split_in_two(base, flushed, &history, immutable));
+    planted!("flush_split_in_two" => return planted::split_in_two(base, flushed, history, immutable));
     base.ingest_reusing(&mut flushed, &mut |row| compressed_row(row, &mut compressed))?;
     history.note_ingested(immutable.number());
     Ok(flushed.report)
@@ -237,8 +289,8 @@ impl<'a, V: BaseView, D: Disk> FlushRows<'a, V, D> {
             chunk.len(),
             "the LSM store reports every requested key"
         );
-        let images = self.images.as_mut().expect("before-images end after the records");
         for (row, (_, old)) in chunk.iter().zip(&old) {
+            let Some(images) = &mut self.images else { break };
             if needs_no_image(row.held.slot.borrowed(), self.oldest_kept) {
                 mark("before-image left out: history is given up");
                 continue;

@@ -23,6 +23,8 @@ use crate::store::{MemtableNumber, StoreError};
 /// Applying entries calls [`History::push`]. [`History::write_pending`] and [`History::trim`] exclude each
 /// other; [`History::seal`] lets them run while it syncs. The [`ImageWriter`] of a flush can run at the same
 /// time, and readers are never blocked. Only one seal and one image writer can be active at a time.
+///
+/// A write that finds the disk full does not stop the store: its data stays in memory, and the call can be repeated.
 pub struct History<D: Disk> {
     pub(super) shared: Arc<Shared<D>>,
 }
@@ -94,7 +96,7 @@ impl<D: Disk> History<D> {
         let written = memtable.write_pending(&self.shared.disk, &mut |bytes| {
             self.shared.pending_bytes.fetch_sub(bytes, Ordering::Relaxed);
         });
-        self.shared.stop_on_error(written)
+        self.shared.stop_unless_full(written)
     }
 
     /// Seals the history of a frozen memtable, which receives no more events: writes the remaining events,
@@ -118,7 +120,7 @@ impl<D: Disk> History<D> {
         self.write_of(memtable)?;
         // The sync can take long; events of the next memtable can be written in the meantime.
         drop(writer);
-        self.shared.stop_on_error(memtable.seal(&self.shared.disk))
+        self.shared.stop_unless_full(memtable.seal(&self.shared.disk))
     }
 
     /// Creates a gap in the revisions: the next memtable has no events and ends at revision `to`. The
@@ -156,13 +158,26 @@ impl<D: Disk> History<D> {
             .filter(|oldest| oldest.number == number && oldest.sealed().is_some())
             .unwrap_or_else(|| panic!("memtable {} is not the next to flush, or not sealed", number.0));
         let begun = ImageWriter::begin(Arc::clone(&self.shared), Arc::clone(memtable), most_bytes);
-        self.shared.stop_on_error(begun)
+        self.shared.stop_unless_full(begun)
     }
 
     /// Records that the ingest of memtable `number` has committed. Only then can a trim drop earlier ones.
     /// [`flush_memtable`](crate::store::flush_memtable) calls it.
     pub fn note_ingested(&self, number: MemtableNumber) {
         self.shared.change(|kept| kept.ingested = Some(number));
+    }
+
+    /// Returns whether the ingest of memtable `number` has committed.
+    pub(in crate::store) fn is_ingested(&self, number: MemtableNumber) -> bool {
+        self.shared.read(|kept| kept.ingested >= Some(number))
+    }
+
+    /// The result of [`ImageWriter::finish`] for memtable `number`; `None`: its before-images are not finished.
+    pub(in crate::store) fn finished_images(&self, number: MemtableNumber) -> Option<Option<Revision>> {
+        let kept = self.shared.read(|kept| kept.memtables.clone());
+        let memtable = kept.iter().find(|memtable| memtable.number == number)?;
+        memtable.images()?;
+        Some(memtable.is_given_up().then(|| memtable.span().last))
     }
 
     /// Free space on the disk of the history, in bytes.
@@ -203,6 +218,11 @@ impl<D: Disk> History<D> {
     #[must_use]
     pub fn oldest_kept(&self) -> Revision {
         self.shared.read(Kept::oldest_readable)
+    }
+
+    /// The revision before which history was trimmed or given up.
+    pub(in crate::store) fn trimmed_before(&self) -> Revision {
+        self.shared.read(|kept| kept.oldest_kept)
     }
 
     /// Size of the newest memtable's events, including pending ones, in bytes. A memtable must be frozen

@@ -171,7 +171,7 @@ impl<D: Disk> ImageWriter<D> {
             return Ok(());
         }
         let written = self.stream.write();
-        self.shared.stop_on_error(written)
+        self.shared.stop_unless_full(written)
     }
 
     /// Drops all before-images written so far.
@@ -180,7 +180,7 @@ impl<D: Disk> ImageWriter<D> {
         self.fate = Fate::GivenUp;
         (self.strides, self.pointers, self.apart_bytes) = (Vec::new(), Vec::new(), 0);
         let begun = Stream::create(&self.shared.disk, self.memtable.file_id(Content::Images));
-        self.stream = self.shared.stop_on_error(begun)?;
+        self.stream = self.shared.stop_unless_full(begun)?;
         Ok(())
     }
 
@@ -205,7 +205,7 @@ impl<D: Disk> ImageWriter<D> {
             &self.pointers,
             (span, self.apart_bytes),
         );
-        let sealed = self.shared.stop_on_error(sealed)?;
+        let sealed = self.shared.stop_unless_full(sealed)?;
         if self.fate == Fate::GivenUp {
             let ends = (self.memtable.number, self.span.last);
             self.shared

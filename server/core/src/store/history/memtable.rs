@@ -34,7 +34,7 @@ struct Placed {
 struct Open<F> {
     /// Blocks in the file; `None` before the file exists.
     written: Option<Blocks<F>>,
-    /// Writer of the file. Created by the first write, and taken out during each write.
+    /// Writer of the file, as of the last successful write. Created by the first one.
     stream: Option<Stream<F>>,
     strides: Vec<Stride>,
     runs: Runs,
@@ -258,7 +258,7 @@ impl<F: DiskFile> MemtableHistory<F> {
 
     fn take_stream<D: Disk<File = F>>(&self, disk: &D) -> Result<Stream<F>, StoreError> {
         let stream = self.change(|events| match events {
-            Events::Open(open) => open.stream.take(),
+            Events::Open(open) => open.stream.as_mut().map(Stream::take),
             Events::Sealed(_) => panic!("a sealed memtable has nothing to write"),
         });
         stream.map_or_else(|| Stream::create(disk, self.file_id(Content::Events)), Ok)

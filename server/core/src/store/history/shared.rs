@@ -76,6 +76,14 @@ impl<D: Disk> Shared<D> {
         Ok(())
     }
 
+    /// Like [`Shared::stop_on_error`], for a write that can be repeated if it only lacks space.
+    pub(super) fn stop_unless_full<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
+        match result {
+            Err(error) if error.only_lacks_space() => Err(error),
+            result => self.stop_on_error(result),
+        }
+    }
+
     /// Stops all further writes after an error (R37).
     pub(super) fn stop_on_error<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if result.is_err() {

@@ -47,6 +47,19 @@ impl<F: DiskFile> Stream<F> {
         })
     }
 
+    /// Takes the stream with its memory for a write. A copy stays, so that a failed write can begin again at this position.
+    pub(super) fn take(&mut self) -> Stream<F> {
+        let mut buffer = AlignedBuffer::default();
+        buffer.extend_from_slice(&self.buffer);
+        let file = Arc::clone(&self.file);
+        let copy = Stream {
+            buffer,
+            file,
+            ..*self
+        };
+        std::mem::replace(self, copy)
+    }
+
     /// Position of the next byte.
     pub(super) fn end(&self) -> u64 {
         self.start + self.buffer.len() as u64

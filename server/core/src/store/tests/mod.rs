@@ -6,6 +6,7 @@ mod costs;
 pub(super) mod damage;
 mod deadlines;
 mod empty;
+mod full;
 mod given_up;
 mod history_pages;
 mod interrupted;

@@ -303,6 +303,8 @@ impl World {
                 let machine = &mut self.machines[node];
                 machine.may_fail = true;
                 machine.disk.limit_free_bytes(Some(free_bytes));
+                // The tables take no space of the simulated disk.
+                machine.base.set_full(free_bytes % 2 == 0);
                 return Some(for_us);
             }
             Action::DiskError {
@@ -373,7 +375,10 @@ impl World {
                 let machine = &mut self.machines[node];
                 machine.slower_us = machine.slower_us.saturating_sub(by_us);
             }
-            Action::DiskFull { node, .. } => self.machines[node].disk.limit_free_bytes(None),
+            Action::DiskFull { node, .. } => {
+                self.machines[node].disk.limit_free_bytes(None);
+                self.machines[node].base.set_full(false);
+            }
             Action::LowSpace { node, .. } => self.machines[node].free_bytes = u64::MAX,
             _ => {}
         }

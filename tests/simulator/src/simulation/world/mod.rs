@@ -344,6 +344,8 @@ pub(crate) struct World {
     was_recovered: bool,
     /// Whether any disk was nearly full at some time.
     was_space_low: bool,
+    /// Whether any flush has found the disk full.
+    was_disk_full: bool,
     arrivals: Vec<Arrival>,
     outputs_buffer: Vec<Output>,
     happened: u64,
@@ -384,6 +386,7 @@ impl World {
             is_quorum_lost: false,
             was_recovered: false,
             was_space_low: false,
+            was_disk_full: false,
             arrivals: Vec::new(),
             outputs_buffer: Vec::new(),
             happened: 0,

@@ -290,8 +290,11 @@ impl World {
             return;
         };
         process.are_events_arranged = false;
-        let (store, history) = (process.store, process.history.clone());
-        let job = Job::new(0, move || history.write_pending(), |_, ()| {});
+        let store = process.store;
+        let Some(files) = self.files_of(id, store) else {
+            return;
+        };
+        let job = Job::new(0, move || files.write_events(), |_, _| {});
         self.assign(id, Worker::History(store), job);
     }
 
@@ -310,7 +313,9 @@ impl World {
     fn report_arrives(&mut self, id: ProcessId, input: Input) {
         let process = self.machines[id.slot].process_of(id.life);
         let is_flush = matches!(input, Input::MemtableFlushed { .. });
+        let lacks_space = matches!(input, Input::FlushLacksSpace { .. });
         let is_due = is_flush && process.is_some_and(|process| is_checked(process.flushes));
+        self.was_disk_full |= lacks_space;
         self.handle(id, input);
         if is_due {
             self.check_whole_state(id);
@@ -376,6 +381,9 @@ impl World {
         // The observer learns of lost history in the step that loses it, so it needs no incident.
         let flush = move || files.flush(&immutable, most_image_bytes, &mut |_| {}, &mut Vec::new());
         let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, flushed| {
+            if matches!(flushed, Input::FlushLacksSpace { .. }) {
+                return world.report(id, REPORTED_AFTER_US, flushed);
+            }
             if is_checked(flushes) {
                 world.observer.flushed(id.slot, &base);
             }

@@ -6,7 +6,7 @@ use raftkv_raft::simulation::mark;
 use super::WaitingWrite;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::space::deleted_bytes;
+use crate::replica::shared::space::{EXHAUSTED, deleted_bytes};
 
 pub(super) const NO_ROOM_TO_DELETE: &str =
     "a delete writes its keys again, and the disk has no room for so many; nothing was changed";
@@ -46,11 +46,7 @@ fn refuse_all_if_exhausted(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: 
     };
     let refused = Vec::from_iter(batch.extract_if(.., lacks_room));
     let (code, message) = match core.is_disk_exhausted() {
-        true => (
-            ErrorCode::NoSpace,
-            "the disk has no room to merge the tables, so even deletes would fill it; nothing was changed, and nothing \
-             expires. Reads still work. Free disk space, or enlarge the volume",
-        ),
+        true => (ErrorCode::NoSpace, EXHAUSTED),
         false => (
             ErrorCode::Overloaded,
             "the disk is tight, and earlier changes are not flushed yet; nothing was proposed, retry",

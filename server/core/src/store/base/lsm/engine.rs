@@ -27,6 +27,7 @@ use super::value_folder::RealFolder;
 use super::verifying;
 use super::version::Version;
 use super::view::{Held, LsmView};
+use crate::disk::is_full;
 use crate::store::base::{Base, CompressedRows, Row};
 use crate::store::error::{StoreError, UNREADABLE, io_error, is_corrupt, is_disk_fault};
 
@@ -104,14 +105,6 @@ const WORTH_A_MERGE: u64 = 4;
 /// A tree whose value files are this many times larger gets tables and levels that are this many times smaller. Its
 /// flushes have few rows, and a level 1 of the usual size would be rewritten for a hundredth of new rows.
 const SMALLER_LEVELS: u64 = 8;
-
-/// Returns whether the disk is full or the quota is used up.
-fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
-    )
-}
 
 /// Passes a store error through code that knows only those of the engine; [`engine_error`] returns it again.
 pub(super) fn carried(error: StoreError) -> lsm_tree::Error {
@@ -487,7 +480,10 @@ impl Shared {
     /// Removes unfinished files after a write, and returns its result.
     fn cleaned_up<T>(&self, written: Result<T, StoreError>) -> Result<T, StoreError> {
         match written {
-            Ok(written) => self.remove_leftovers().map(|()| written),
+            Ok(written) => {
+                self.remove_leftovers().map_err(StoreError::after_the_commit)?;
+                Ok(written)
+            }
             Err(error) => Err(self.give_up(error)),
         }
     }
@@ -526,7 +522,7 @@ impl Shared {
             |error| self.judge(error),
         )?;
         self.compaction_due.store(true, Ordering::Release);
-        self.use_new_tables(&before)
+        self.use_new_tables(&before).map_err(StoreError::after_the_commit)
     }
 
     /// Follows a change of the tree, which had these tables `before`.

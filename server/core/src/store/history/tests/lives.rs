@@ -118,10 +118,9 @@ fn a_failing_disk_stops_history_and_loses_nothing_flushed() {
         world.start().unwrap();
         world.live(20).unwrap();
         let after = world.rng.u64(..6);
-        match world.rng.u8(..3) {
-            0 => world.disk.fail_write_after(after),
-            1 => world.disk.fail_sync_after(after),
-            _ => world.disk.limit_free_bytes(Some(world.rng.u64(..20_000))),
+        match world.rng.bool() {
+            true => world.disk.fail_write_after(after),
+            false => world.disk.fail_sync_after(after),
         }
         if world.live(100).is_err() {
             world.disk.heal();
