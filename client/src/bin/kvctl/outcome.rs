@@ -46,7 +46,7 @@ pub(crate) enum Trouble {
     DeletesAll,
     #[error("{0}")]
     Usage(&'static str),
-    #[error("the deletion stopped after {}: {source}; run it again to delete the rest", counted(*deleted, "key"))]
+    #[error("the deletion stopped after {}, because the next portion failed: {source}; run it again to delete the rest", counted(*deleted, "key"))]
     DeletedPart { deleted: u64, source: Error },
     #[error("the editor {editor:?} failed ({status}); nothing was written")]
     Editor { editor: OsString, status: ExitStatus },
