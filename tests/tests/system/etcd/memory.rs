@@ -296,7 +296,8 @@ fn a_large_range_of_the_gateway_is_not_in_memory_twice() {
 #[test]
 fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
     let count = std::env::var("COLD_VALUES").map_or(600, |count| count.parse().unwrap());
-    let mut cluster = start_nodes_with(1, &["--request-timeout-ms", "600000", "--overlay-mib", "32"]);
+    let flags = "--request-timeout-ms 600000 --overlay-mib 32 --cache-mib 8";
+    let mut cluster = start_nodes_with(1, &Vec::from_iter(flags.split(' ')));
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

@@ -196,6 +196,7 @@ impl TwinBase {
     }
 
     /// Makes each ingest find the disk full before its commit, or ends that.
+    #[doc(hidden)]
     pub fn set_full(&self, is_full: bool) {
         self.state().is_full = is_full;
     }

@@ -70,8 +70,11 @@ fn flushed(step_bytes: u64, most_image_bytes: Option<u64>, mut are_tables_full: 
         if !lacks_space(input.unwrap()) {
             break;
         }
-        // The tables stay full until one attempt has reached them.
-        are_tables_full &= files.history.finished_images(immutable.number()).is_none();
+        // After one attempt has reached the tables, the next finds no room for the step that follows its ingest.
+        if are_tables_full && files.history.finished_images(immutable.number()).is_some() {
+            are_tables_full = false;
+            files.disk.limit_free_bytes(Some(0));
+        }
     }
     assert_eq!(files.base.ingests(), before + 1);
     files.disk.limit_free_bytes(None);
