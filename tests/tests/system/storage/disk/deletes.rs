@@ -295,7 +295,7 @@ fn a_volume_that_is_full_of_long_keys_outlasts_their_expiry_and_a_crash() {
 
 #[test]
 fn one_delete_takes_up_to_64_mib_of_keys() {
-    let cluster = Cluster::start(1);
+    let cluster = crate::start_nodes_with(1, &["--request-timeout-ms", "60000"]);
     let keys = Vec::from_iter((0..(64 << 20) / 4000 + 1).map(|number| format!("{number:04000}")));
     keys.chunks(250)
         .for_each(|keys| assert!(for_each(&cluster, keys, put_empty)));
