@@ -1,6 +1,7 @@
 //! Expiry of keys, leases, sessions, idempotency keys and rate limits. Runs before an entry's command, in a fixed order.
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
 
 use bytes::Bytes;
 use raftkv_raft::simulation::{mark, planted};
@@ -164,19 +165,46 @@ impl Store {
         }
     }
 
-    /// Adds the keys that can expire by `log_time_us` and whose records are not in memory. Returns whether further
-    /// deadlines are needed.
-    pub(super) fn miss_due(&self, log_time_us: u64, missing: &mut BTreeSet<Bytes>) -> bool {
-        let mut expiring = 0;
-        for (deadline_us, key) in self.tables.deadlines.due(log_time_us) {
-            if expiring >= self.rules.expiries_per_entry || missing.len() >= KEYS_PER_LOOKUP {
-                return false;
+    /// Begins to pass the deadlines for a series of waiting entries.
+    pub(super) fn due_keys(&self) -> DueKeys<'_, impl Iterator<Item = (u64, &Key)>> {
+        DueKeys {
+            store: self,
+            hints: self.tables.deadlines.due(u64::MAX).peekable(),
+            passed: 0,
+            missing: BTreeSet::new(),
+        }
+    }
+}
+
+/// One pass over the deadlines. Each entry continues where the previous one has stopped.
+pub(super) struct DueKeys<'s, I: Iterator> {
+    store: &'s Store,
+    hints: Peekable<I>,
+    /// Number of hints so far.
+    pub(super) passed: usize,
+    /// The keys among them whose records are not in memory.
+    pub(super) missing: BTreeSet<Bytes>,
+}
+
+impl<'s, I: Iterator<Item = (u64, &'s Key)>> DueKeys<'s, I> {
+    /// Adds the keys that the next entry can expire by `log_time_us`. Returns whether further deadlines are needed.
+    pub(super) fn add_entry(&mut self, log_time_us: u64) -> bool {
+        let (store, mut expiring) = (self.store, 0);
+        while expiring < store.rules.expiries_per_entry {
+            let Some(&(deadline_us, key)) = self.hints.peek().filter(|(at_us, _)| *at_us <= log_time_us)
+            else {
+                return !store.tables.deadlines.reaches(log_time_us);
+            };
+            if self.missing.len() >= KEYS_PER_LOOKUP {
+                break;
             }
-            match self.has_deadline(key.as_bytes(), deadline_us) {
-                Some(expires) => expiring += usize::from(expires) * self.rules.expiry_cost(key.as_bytes()),
-                None => drop(missing.insert(Bytes::copy_from_slice(key.as_bytes()))),
+            self.hints.next();
+            self.passed += 1;
+            match store.has_deadline(key.as_bytes(), deadline_us) {
+                Some(expires) => expiring += usize::from(expires) * store.rules.expiry_cost(key.as_bytes()),
+                None => drop(self.missing.insert(Bytes::copy_from_slice(key.as_bytes()))),
             }
         }
-        expiring < self.rules.expiries_per_entry && !self.tables.deadlines.reaches(log_time_us)
+        false
     }
 }

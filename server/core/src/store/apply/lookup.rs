@@ -336,9 +336,10 @@ impl Store {
     #[must_use]
     pub fn missing<'a>(&self, waiting: impl Iterator<Item = &'a Entry>) -> Missing {
         let mut missing = Missing::default();
-        let (mut due, mut receipts) = (BTreeSet::new(), BTreeSet::new());
+        let (mut due, mut receipts) = (self.due_keys(), BTreeSet::new());
         for entry in waiting {
-            if missing.keys.len() + due.len() + receipts.len() >= KEYS_PER_LOOKUP {
+            // Deadlines whose records are in memory count too, or each lookup could pass those of a whole backlog.
+            if missing.keys.len() + due.passed + receipts.len() >= KEYS_PER_LOOKUP {
                 break;
             }
             let is_first = missing.through.is_none();
@@ -347,7 +348,7 @@ impl Store {
                 missing.ranges = self.step_wanted().map(Box::new);
                 break;
             }
-            if self.miss_due(self.log_time_of(entry), &mut due) && is_first && !self.is_within_entry() {
+            if due.add_entry(self.log_time_of(entry)) && is_first && !self.is_within_entry() {
                 missing.ranges = self
                     .deadlines_wanted(entry.id.index)
                     .map(ScanWanted::Deadlines)
@@ -372,8 +373,8 @@ impl Store {
                 break;
             }
         }
-        if !due.is_empty() {
-            missing.ranges = Some(Box::new(ScanWanted::Outlines(due, missing.ranges)));
+        if !due.missing.is_empty() {
+            missing.ranges = Some(Box::new(ScanWanted::Outlines(due.missing, missing.ranges)));
         }
         if !receipts.is_empty() {
             missing.ranges = Some(Box::new(ScanWanted::Receipts(receipts, missing.ranges)));

@@ -84,3 +84,22 @@ fn keys_expire_without_their_values_in_memory() {
     assert!(a.keys().is_empty());
     assert!(counted.bytes_total < value.len() as u64, "{counted:?}");
 }
+
+#[test]
+fn the_lookup_for_a_backlog_passes_each_deadline_once() {
+    let mut a = Applier::with_memtables(0);
+    a.raise_version();
+    for key in 0..25 {
+        a.put(0, &format!("k{key}"), Some(10));
+    }
+    a.freeze();
+    a.flush_memtable();
+    let tick = raftkv_protocol::CheckedCommand::tick().encoded().clone();
+    let backlog =
+        Vec::from_iter((0..1000).map(|_| a.entry(raftkv_raft::EntryKind::Command, 10, tick.clone())));
+    // Each pass copies the keys that are missing.
+    let copies =
+        |entries| allocation_counter::measure(|| drop(a.store.missing(backlog.iter().take(entries))));
+    assert!(copies(1).count_total >= 25);
+    assert_eq!(copies(1000).count_total, copies(1).count_total);
+}
