@@ -1,8 +1,8 @@
 //! Carries out a `Ready` of the consensus core: writes, messages, reads, and the entries to apply.
 
-use raftkv_protocol::PeerMessage;
+use raftkv_protocol::{CheckedCommand, Command, PeerMessage, decode_command};
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{EntryId, Envelope, Ready, RoleName, Time, Transition};
+use raftkv_raft::{EntryId, EntryKind, Envelope, Ready, RoleName, Time, Transition};
 
 use super::Formed;
 use crate::replica::shared::outbox::Outbox;
@@ -107,6 +107,27 @@ impl Formed {
         Some((self.core.store.author_of(entry), since))
     }
 
+    /// Replaces the first waiting entry by a tick, if it only reads and no client of this node waits for it. Their effect
+    /// on the state is the same. So neither a follower nor a start reads from disk for a result that nobody gets.
+    fn skip_unanswered_read(&mut self) -> bool {
+        let has_begun = self.core.store.is_within_entry() || self.lookups.is_reading_for_entries();
+        let Some(entry) = self.unapplied.front_mut().filter(|_| !has_begun) else {
+            return false;
+        };
+        // A session stores its result.
+        let is_skipped = entry.kind == EntryKind::Command
+            && entry.stamp.session == 0
+            && !self.writes.awaits(entry.id.index)
+            && matches!(decode_command(&entry.payload), Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) if txn.only_reads());
+        if is_skipped {
+            mark("read without a client skipped");
+            let skipped = std::mem::replace(&mut entry.payload, CheckedCommand::tick().encoded().clone());
+            self.flushes
+                .note_applied(entry.id.index, skipped.len(), &self.core.config.retention);
+        }
+        is_skipped
+    }
+
     /// Applies committed entries in order and answers the clients that wait for them. Stops at an entry that
     /// needs a record which is not in memory, or room in the memtables.
     pub(super) fn apply_waiting(&mut self, now: Time, out: &mut Outbox) {
@@ -129,9 +150,13 @@ impl Formed {
             }
             let revision = self.core.store.revision();
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
+                let index = entry.id.index;
+                if self.skip_unanswered_read() {
+                    continue;
+                }
                 self.lookups
                     .look_up_for_entries(&mut self.core, &self.unapplied, out);
-                waiting = Some(entry.id.index);
+                waiting = Some(index);
                 break;
             };
             let (id, size_bytes) = (entry.id, entry.size_bytes());

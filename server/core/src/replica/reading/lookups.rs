@@ -228,6 +228,11 @@ impl Lookups {
         out.push(Output::Lookup { lookup, keys, ranges });
     }
 
+    /// Returns whether a lookup for the committed entries is in progress.
+    pub(crate) fn is_reading_for_entries(&self) -> bool {
+        self.for_entries.is_some()
+    }
+
     /// Starts a lookup for the committed entries, unless one is in progress.
     pub(crate) fn look_up_for_entries(
         &mut self,

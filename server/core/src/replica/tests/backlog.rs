@@ -2,15 +2,28 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Request, Sender, Test, Txn};
+use raftkv_protocol::{
+    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, Previous, Request, Sender, Test, Txn,
+};
 
 use super::cluster::{Cluster, code, get, put};
 use super::tenure::write;
 
 fn range() -> Request {
+    range_then(Vec::new())
+}
+
+/// A range that followers have to read too, because their state can depend on it.
+fn range_with_a_write() -> Request {
+    let (keys, previous) = (Keys::One(b"p"), Previous::Unwanted);
+    range_then(vec![Op::Delete { keys, previous }])
+}
+
+fn range_then(then: Vec<Op<'_>>) -> Request {
     let (keys, test) = (Keys::Range { from: b"p", to: None }, Test::Absent);
     write(&Command::Txn(Txn {
         compare: vec![Compare { keys, test }],
+        then,
         ..Txn::default()
     }))
 }
@@ -68,7 +81,7 @@ fn a_follower_that_applies_nothing_delays_only_large_shares_and_not_for_long() {
     let mut cluster = Cluster::ready(2);
     let (leader, follower) = (cluster.leader().expect("a leader"), cluster.follower());
     cluster.silence_base(follower);
-    assert_eq!(code(&cluster.call(leader, range())), None);
+    assert_eq!(code(&cluster.call(leader, range_with_a_write())), None);
     cluster.run_for(Duration::from_millis(300));
     let value = "v".repeat(900_000);
     let large: Vec<_> = (0..8)
@@ -107,7 +120,7 @@ fn r150_the_backlog_of_a_learner_delays_no_write() {
     let mut cluster = super::sites::two_sites(4);
     let leader = cluster.leader().expect("a leader");
     cluster.silence_base(3);
-    assert_eq!(code(&cluster.call(leader, range())), None);
+    assert_eq!(code(&cluster.call(leader, range_with_a_write())), None);
     cluster.run_for(Duration::from_millis(300));
     let value = "v".repeat(900_000);
     let large = [(); 8].map(|()| cluster.ask(leader, put("large", &value)));

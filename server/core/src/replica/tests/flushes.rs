@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Answer, Condition, Consistency, ErrorCode, RepairStep, Revision};
+use raftkv_protocol::{
+    Answer, Command, Condition, Consistency, ErrorCode, Keys, Op, RepairStep, Revision, Shape, Txn,
+};
 use raftkv_raft::Index;
 
 use super::cluster::{Cluster, code, config, delete, found, get, put, put_if, put_with_ttl};
@@ -329,4 +331,33 @@ fn a_disk_that_is_full_of_history_alone_is_not_full_for_ever() {
         applied,
         "there is nothing more to give up"
     );
+}
+
+#[test]
+fn a_follower_reads_nothing_from_disk_for_a_transaction_that_only_reads() {
+    let mut cluster = ready();
+    write_many(&mut cluster, &[0], 40);
+    cluster.run_for(Duration::from_secs(1));
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.silence_base(follower);
+    let get = Op::Get {
+        keys: Keys::Range {
+            from: b"key",
+            to: None,
+        },
+        shape: Shape::Records,
+        limit: None,
+    };
+    let txn = Txn {
+        then: vec![get],
+        ..Txn::default()
+    };
+    let answer = cluster
+        .call(leader, super::tenure::write(&Command::Txn(txn)))
+        .outcome;
+    assert!(
+        matches!(&answer, Ok(Answer::Txn(result)) if result.results.len() == 1),
+        "{answer:?}"
+    );
+    cluster.run_until("equal states", super::snapshots::hashes_agree);
 }

@@ -206,6 +206,11 @@ impl Writes {
         std::mem::take(&mut self.parked)
     }
 
+    /// Returns whether a write can be waiting for the next entry to apply.
+    pub(crate) fn awaits(&self, next: Index) -> bool {
+        self.proposed.front().is_some_and(|front| front.index <= next)
+    }
+
     /// Removes the write that waits for the entry `id`, which is being applied.
     fn settle(&mut self, id: EntryId) -> Option<Settled> {
         self.proposed.front().filter(|front| front.index <= id.index)?;
