@@ -5,7 +5,7 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv_protocol::internal::{begin_watch_response, encode_watch_part};
-use raftkv_protocol::{Answer, ErrorCode, Failure, RequestId, Response, encode_response};
+use raftkv_protocol::{Answer, ErrorCode, Failure, KeyValue, OpResult, RequestId, Response, encode_response};
 use raftkv_tls::{Flushed, Stream};
 
 use crate::config::Bounds;
@@ -203,11 +203,24 @@ pub(super) fn encoded(received: &Received) -> Option<&Bytes> {
 fn own_bytes(response: &Response) -> usize {
     match &response.outcome {
         Ok(Answer::Range(page)) => page_bytes(page),
+        Ok(Answer::Txn(txn)) => results_bytes(&txn.results),
         _ => large_values(response)
             .filter(|value| value.is_unique())
             .map(Bytes::len)
             .sum(),
     }
+}
+
+/// Size of the values in the results of a transaction. The store can drop them at any time.
+fn results_bytes(results: &[OpResult]) -> usize {
+    let size = |kvs: &[KeyValue]| -> usize { kvs.iter().map(|kv| kv.record.value.len()).sum() };
+    let sizes = results.iter().map(|result| match result {
+        OpResult::Put { previous } => size(previous.as_slice()),
+        OpResult::Incremented { .. } => 0,
+        OpResult::Deleted { previous: kvs, .. } | OpResult::Got { kvs, .. } => size(kvs),
+        OpResult::Txn { results, .. } => results_bytes(results),
+    });
+    sizes.sum()
 }
 
 /// The value that a read of one key has found, if it is large enough to count.

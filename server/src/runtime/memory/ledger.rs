@@ -23,6 +23,14 @@ const ROOM: [u64; 2] = [SMALL_ROOM, LARGE_ROOM];
 /// below the middle of the reserve, and stalled lists do not stop the read of a value.
 const SHORT_TIMES: u64 = 8;
 
+/// The answer of a write exists before it has room, and cannot be made again. Up to this size such answers may wait
+/// uncounted, if none is longer than the next one. Further ones are counted as forced.
+const MOST_WAITING: u64 = 64 << 20;
+const LONGEST_ANSWER: u64 = 32 << 20;
+
+/// Size of the large messages beyond which connections are closed at once, however fast they are.
+const MOST_FORCED: u64 = 192 << 20;
+
 /// The right of a reservation to grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
@@ -47,6 +55,8 @@ pub(super) struct Ledger {
     waiting: Turns<Wish>,
     /// The waiting entry that may grow now.
     next: Option<Wish>,
+    /// The sum of [`Entry::waiting_bytes`].
+    waiting_bytes: u64,
     next_check: Option<Instant>,
     /// The entry that was next at the last check.
     called: Option<u64>,
@@ -59,6 +69,8 @@ struct Entry {
     awaited: Option<Awaited>,
     /// Its position in the queue.
     turn: Option<Turn>,
+    /// Size of the complete answer with which it waits there.
+    waiting_bytes: u64,
 }
 
 /// The size for which an entry waits.
@@ -73,6 +85,11 @@ fn class(bytes: u64) -> usize {
     usize::from(bytes > SMALL_BYTES)
 }
 
+/// The memory that a claim already uses while it waits, if it can be the answer of a write.
+fn answer_bytes(bytes: u64, claim: Claim) -> u64 {
+    bytes * u64::from(claim == Claim::First && bytes <= LONGEST_ANSWER)
+}
+
 impl Ledger {
     pub(super) fn open(&mut self, owner: ClientKey) -> u64 {
         self.last_id += 1;
@@ -81,6 +98,7 @@ impl Ledger {
             bytes: 0,
             awaited: None,
             turn: None,
+            waiting_bytes: 0,
         };
         self.entries.insert(self.last_id, entry);
         self.last_id
@@ -104,7 +122,7 @@ impl Ledger {
             return true;
         } else if self.overdraft == Some(id) {
             !self.fits(id, bytes, self.excess())
-        } else if bytes <= entry.bytes || claim == Claim::Forced {
+        } else if bytes <= entry.bytes || claim == Claim::Forced || self.cannot_wait(entry, bytes, claim) {
             false
         } else {
             let Some(overdraws) = self.decide(id, bytes, claim) else {
@@ -130,6 +148,11 @@ impl Ledger {
         entry.bytes = bytes;
         self.leave_queue(id);
         true
+    }
+
+    /// Returns whether too many complete answers wait already.
+    fn cannot_wait(&self, entry: &Entry, bytes: u64, claim: Claim) -> bool {
+        self.waiting_bytes > MOST_WAITING && entry.turn.is_none() && answer_bytes(bytes, claim) > 0
     }
 
     /// Returns whether an entry overdraws as it grows; `None`: it has to wait.
@@ -192,6 +215,8 @@ impl Ledger {
             Claim::InTurn | Claim::Forced => self.waiting.push(&entry.owner, Wish { id, bytes, signal }),
         };
         self.entry(id).turn = Some(turn);
+        self.entry(id).waiting_bytes = answer_bytes(bytes, claim);
+        self.waiting_bytes += answer_bytes(bytes, claim);
         self.choose_next();
     }
 
@@ -201,6 +226,8 @@ impl Ledger {
             return;
         }
         if let Some(turn) = self.entry(id).turn.take() {
+            let waiting_bytes = std::mem::take(&mut self.entry(id).waiting_bytes);
+            self.waiting_bytes -= waiting_bytes;
             self.called.take_if(|called| *called == id);
             self.waiting.remove(&self.entries[&id].owner, turn);
         }
@@ -252,10 +279,27 @@ impl Ledger {
             })
     }
 
+    /// The connections with the oldest messages of the largest share, as far as they exceed [`MOST_FORCED`].
+    fn excessive_clients(&self) -> Vec<Transfer> {
+        let mut excess = self.shares[1].total().saturating_sub(MOST_FORCED);
+        let mut clients = Vec::new();
+        let Some((owner, _)) = (excess > 0).then(|| self.shares[1].largest()).flatten() else {
+            return clients;
+        };
+        for (id, entry) in &self.entries {
+            let counts = entry.owner == *owner && class(entry.bytes) == 1 && self.overdraft != Some(*id);
+            if let Some(awaited) = entry.awaited.as_ref().filter(|_| counts && excess > 0) {
+                excess = excess.saturating_sub(entry.bytes);
+                clients.push(awaited.client.clone());
+            }
+        }
+        clients
+    }
+
     /// Returns the connections to close. It is called while room is lacking. Small messages count only if their
     /// own room is nearly full, because their end is of no use to large ones.
     pub(super) fn slow_clients(&mut self, now: Instant) -> Vec<Transfer> {
-        let mut slow = Vec::new();
+        let mut slow = self.excessive_clients();
         if self.next_check.is_some_and(|next| now < next) {
             return slow;
         }

@@ -345,6 +345,26 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
 }
 
 #[test]
+fn unread_answers_of_writes_do_not_pile_up() {
+    let cluster = start_nodes_with(1, &["--request-timeout-ms", "600000"]);
+    let get = |number| serde_json::json!({"get": {"key": format!("k{number:05}")}});
+    let put = serde_json::json!({"put": {"key": "done", "value": ""}});
+    let txn = serde_json::json!({"then": Vec::from_iter((0..10).map(get).chain([put]))});
+    let request = http("POST /v1/txn", &txn.to_string());
+    let revision = || cluster.node(0).http().status().map(|status| status.revision);
+    block_on(async {
+        Etcd::of(&cluster, 0).await.fill(10, MB).await;
+        let before = revision().expect("a status");
+        let _unread = join_all((0..100).map(|_| send(cluster.node(0).http_port(), &request))).await;
+        raftkv_harness::wait_for("all writes", raftkv_harness::Deadline::seconds(120), || {
+            let is_done = revision().is_ok_and(|revision| revision >= before + 100);
+            is_done.then_some(()).ok_or("some are missing")
+        });
+    });
+    assert_peak_below(&cluster, 600);
+}
+
+#[test]
 fn clients_that_stop_sending_lose_their_memory_to_others() {
     let cluster = capped(&[]);
     let node = cluster.node(0);
