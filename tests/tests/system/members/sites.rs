@@ -102,7 +102,14 @@ impl Sites {
     }
 
     fn lag(&self, node: usize) -> Option<f64> {
-        let status: Value = serde_json::from_str(&ok(self.kvctl("status --output json"))).expect("JSON");
+        // On a busy machine the connections can exceed their 2 s.
+        let printed = wait_for("a status", deadline(), || {
+            match self.kvctl("status --output json") {
+                printed if printed.code == Some(0) => Ok(printed.stdout),
+                printed => Err(printed.stdout),
+            }
+        });
+        let status: Value = serde_json::from_str(&printed).expect("JSON");
         let mut members = status["members"].as_array()?.iter();
         members.find(|member| member["id"] == self.cluster.node(node).name())?["lag_seconds"].as_f64()
     }
