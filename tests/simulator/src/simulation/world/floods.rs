@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use fastrand::Rng;
 use raftkv_protocol::{
-    CheckedCommand, Command, Compare, Consistency, ErrorCode, Keys, LeaseId, Limits, Request, Response,
-    Sender, Test, Txn,
+    CheckedCommand, Command, Compare, Consistency, ErrorCode, Keys, LeaseId, Limits, Op, Previous, Request,
+    Response, Sender, Test, Txn,
 };
 use raftkv_raft::{Index, RoleName, Stamp};
 
@@ -60,11 +60,17 @@ impl Floods {
     }
 }
 
-/// A transaction that only compares these keys.
+/// A transaction that compares these keys, and changes nothing. One with a range could write, so followers read that too.
 fn comparison(keys: Keys<'_>) -> Command<'_> {
     let test = Test::Absent;
+    let delete = Op::Delete {
+        keys: Keys::One(b"never written"),
+        previous: Previous::Unwanted,
+    };
+    let then = Vec::from_iter(matches!(keys, Keys::Range { .. }).then_some(delete));
     Command::Txn(Txn {
         compare: vec![Compare { keys, test }],
+        then,
         ..Txn::default()
     })
 }
