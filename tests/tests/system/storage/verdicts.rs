@@ -86,7 +86,7 @@ fn damaged_nodes_resume_without_a_command_when_their_files_are_back() {
     wait_until_all_have_failed(&cluster, "values/0 is damaged");
     let copy = cluster.directory().join("copy");
     fs::write(&copy, intact).unwrap();
-    // Otherwise another node could be mended from this file first, and send its state.
+    // The pause keeps the other nodes from repairing themselves from this file. The first node could then copy their state.
     (1..3).for_each(|node| cluster.node(node).pause());
     fs::rename(&copy, &files[0]).unwrap();
     wait_for("the end of the damage", deadline(), || {
