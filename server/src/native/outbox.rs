@@ -5,10 +5,11 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftkv_protocol::internal::{begin_watch_response, encode_watch_part};
-use raftkv_protocol::{Answer, ErrorCode, Failure, KeyValue, OpResult, RequestId, Response, encode_response};
+use raftkv_protocol::{Answer, ErrorCode, Failure, RequestId, Response, encode_response};
 use raftkv_tls::{Flushed, Stream};
 
 use crate::config::Bounds;
+use crate::load::answer_load;
 use crate::runtime::{MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes};
 use crate::transport::socket;
 use crate::workers::{Form, Received};
@@ -16,18 +17,15 @@ use crate::workers::{Form, Received};
 /// Size up to which the parts of watches are copied for one write. A larger part is sent from its shared encoding.
 pub(super) const COPIED_PART_BYTES: usize = 32 << 10;
 
-/// Size up to which a queued value is not counted. The limit of the connection's requests bounds those.
-const LARGE_VALUE_BYTES: usize = 16 << 10;
-
 /// Memory of queued answers that a connection may have beyond the budget.
 const ALWAYS_QUEUED_BYTES: usize = 1 << 20;
 
 const TOO_MANY_VALUES: &str =
-    "this connection asks for large values faster than it reads them; the read changed nothing, retry";
+    "this connection asks for values faster than it reads them; the read changed nothing, retry";
 
 /// Answers are encoded into one buffer, which is written once for all that have arrived together. Beyond a limit they are
-/// queued unencoded, and the connection reads no further request until the client has taken its answers. A queued value that
-/// does not share the store's memory counts against the budget. Beyond that, its read is refused, and the client repeats it.
+/// queued unencoded, and the connection reads no further request until the client has taken its answers. Queued answers count
+/// against the budget. Beyond that, the read of a value is refused, and the client repeats it.
 #[derive(Debug)]
 pub(super) struct Outbox {
     most_requests: usize,
@@ -37,10 +35,7 @@ pub(super) struct Outbox {
     large_part: Bytes,
     /// Length of `unsent` through its last part of a watch.
     through_parts: usize,
-    /// Each answer with the memory for which it counts.
-    waiting: VecDeque<(RequestId, Response, usize)>,
-    /// The sum of that memory.
-    waiting_bytes: usize,
+    waiting: Waiting,
     /// Memory of the large requests that have no answer yet.
     requests: BTreeMap<RequestId, Reservation>,
     /// Number of requests read but not answered yet.
@@ -60,8 +55,7 @@ impl Outbox {
             unsent: BytesMut::new(),
             large_part: Bytes::new(),
             through_parts: 0,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            waiting: Waiting::default(),
             requests: BTreeMap::new(),
             unanswered: 0,
             held,
@@ -72,7 +66,7 @@ impl Outbox {
     /// Returns whether the connection may read another request.
     pub(super) fn has_room(&self) -> bool {
         self.unanswered < self.most_requests
-            && self.waiting.is_empty()
+            && self.waiting.answers.is_empty()
             && self.unsent.len() < self.most_unsent_bytes
     }
 
@@ -87,36 +81,21 @@ impl Outbox {
     }
 
     /// Adds the answer of a counted request.
-    pub(super) fn answer(&mut self, request: RequestId, response: Response) {
+    pub(super) fn answer(&mut self, request: RequestId, mut response: Response) {
         self.unanswered -= 1;
         self.requests.remove(&request);
 
-        if self.waiting.is_empty() && self.large_part.is_empty() && self.unsent.len() < self.count_unsent() {
+        if self.waiting.answers.is_empty() && self.large_part.is_empty() && self.unsent.len() < self.count_unsent() {
             encode_response(&mut self.unsent, request, &response);
-        } else {
-            let (bytes, has_values) = (own_bytes(&response), large_values(&response).next().is_some());
-            self.waiting_bytes += bytes;
-            self.waiting.push_back((request, response, bytes));
-            if has_values {
-                self.limit_values();
-            }
+            return;
         }
-    }
-
-    /// Counts the queued values that the store has dropped meanwhile, and refuses the latest reads if they exceed the budget.
-    fn limit_values(&mut self) {
-        self.waiting_bytes = 0;
-        let is_exceeded = self.held.is_exceeded();
-        for (_, response, bytes) in &mut self.waiting {
-            if large_values(response).next().is_some() {
-                *bytes = own_bytes(response);
-                if is_exceeded && *bytes > 0 && self.waiting_bytes >= ALWAYS_QUEUED_BYTES {
-                    response.outcome = Err(Failure::new(ErrorCode::Overloaded, TOO_MANY_VALUES));
-                    *bytes = 0;
-                }
-            }
-            self.waiting_bytes += *bytes;
+        let is_too_much = self.waiting.bytes >= ALWAYS_QUEUED_BYTES
+            && value_of(&response).is_some_and(|value| self.waiting.is_new(value))
+            && self.held.is_exceeded();
+        if is_too_much {
+            response.outcome = Err(Failure::new(ErrorCode::Overloaded, TOO_MANY_VALUES));
         }
+        self.waiting.push(request, response);
         self.count_unsent();
     }
 
@@ -167,13 +146,12 @@ impl Outbox {
                 }
             }
             self.count_unsent();
-            if flushed == Flushed::Part || self.waiting.is_empty() {
+            if flushed == Flushed::Part || self.waiting.answers.is_empty() {
                 return Ok(flushed);
             }
             while self.unsent.len() < self.count_unsent()
-                && let Some((request, response, bytes)) = self.waiting.pop_front()
+                && let Some((request, response)) = self.waiting.pop()
             {
-                self.waiting_bytes -= bytes;
                 encode_response(&mut self.unsent, request, &response);
             }
         }
@@ -181,7 +159,7 @@ impl Outbox {
 
     /// Counts the unsent answers, and returns the size up to which further ones are encoded.
     fn count_unsent(&mut self) -> usize {
-        self.held.set(self.unsent.len() + self.waiting_bytes);
+        self.held.set(self.unsent.len() + self.waiting.bytes);
         match self.held.bytes() > UNCOUNTED_BYTES && self.held.is_exceeded() {
             true => UNCOUNTED_BYTES,
             false => self.most_unsent_bytes,
@@ -199,40 +177,63 @@ pub(super) fn encoded(received: &Received) -> Option<&Bytes> {
     )
 }
 
-/// Memory of an answer that it does not share with the store.
-fn own_bytes(response: &Response) -> usize {
-    match &response.outcome {
-        Ok(Answer::Range(page)) => page_bytes(page),
-        Ok(Answer::Txn(txn)) => results_bytes(&txn.results),
-        _ => large_values(response)
-            .filter(|value| value.is_unique())
-            .map(Bytes::len)
-            .sum(),
+/// The answers that are not encoded yet. The store can drop a value at any time, so each counts, even while they share it.
+#[derive(Debug, Default)]
+struct Waiting {
+    answers: VecDeque<(RequestId, Response)>,
+    /// The number of answers that have each value, by its address and length. They count for it once.
+    sharers: BTreeMap<(usize, usize), usize>,
+    bytes: usize,
+}
+
+impl Waiting {
+    /// Returns whether a value would take more memory than the refusal of its read.
+    fn is_new(&self, value: &Bytes) -> bool {
+        value.len() > TOO_MANY_VALUES.len() && !self.sharers.contains_key(&buffer_of(value))
+    }
+
+    fn push(&mut self, request: RequestId, response: Response) {
+        let is_first = value_of(&response).is_none_or(|value| {
+            let sharers = self.sharers.entry(buffer_of(value)).or_default();
+            *sharers += 1;
+            *sharers == 1
+        });
+        if is_first {
+            self.bytes += answer_bytes(&response);
+        }
+        self.answers.push_back((request, response));
+    }
+
+    fn pop(&mut self) -> Option<(RequestId, Response)> {
+        let (request, response) = self.answers.pop_front()?;
+        let is_last = value_of(&response).map(buffer_of).is_none_or(|buffer| {
+            let others = self.sharers.remove(&buffer).expect("it was counted") - 1;
+            self.sharers.extend((others > 0).then_some((buffer, others)));
+            others == 0
+        });
+        if is_last {
+            self.bytes -= answer_bytes(&response);
+        }
+        Some((request, response))
     }
 }
 
-/// Size of the values in the results of a transaction. The store can drop them at any time.
-fn results_bytes(results: &[OpResult]) -> usize {
-    let size = |kvs: &[KeyValue]| -> usize { kvs.iter().map(|kv| kv.record.value.len()).sum() };
-    let sizes = results.iter().map(|result| match result {
-        OpResult::Put { previous } => size(previous.as_slice()),
-        OpResult::Incremented { .. } => 0,
-        OpResult::Deleted { previous: kvs, .. } | OpResult::Got { kvs, .. } => size(kvs),
-        OpResult::Txn { results, .. } => results_bytes(results),
-    });
-    sizes.sum()
+fn buffer_of(value: &Bytes) -> (usize, usize) {
+    (value.as_ptr().addr(), value.len())
 }
 
-/// The value that a read of one key has found, if it is large enough to count.
-fn large_values(response: &Response) -> impl Iterator<Item = &Bytes> {
-    let value = match &response.outcome {
-        Ok(
-            Answer::Found(record)
-            | Answer::Read {
-                record: Some(record), ..
-            },
-        ) => Some(&record.value),
+fn answer_bytes(response: &Response) -> usize {
+    match &response.outcome {
+        Ok(Answer::Range(page)) => page_bytes(page),
+        outcome => answer_load(outcome).bytes_out as usize,
+    }
+}
+
+/// The value that a read of one key has found.
+fn value_of(response: &Response) -> Option<&Bytes> {
+    match &response.outcome {
+        Ok(Answer::Found(record)) => Some(&record.value),
+        Ok(Answer::Read { record, .. }) => Some(&record.as_ref()?.value),
         _ => None,
-    };
-    value.into_iter().filter(|value| value.len() > LARGE_VALUE_BYTES)
+    }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use raftkv_client::Client;
-use raftkv_etcd::Code;
+use raftkv_etcd::{Code, Message};
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Binaries, Cluster, PATIENCE, agent, block_on, eventually, post};
 use raftkv_protocol::{self as native, CheckedCommand, Hello, Limits, RequestId, Speaker};
@@ -233,6 +233,12 @@ fn requests_beyond_the_queue_are_refused_and_the_others_finish() {
 
 /// Requests a range, and reads only the header of the response.
 pub(super) async fn unread(cluster: &Cluster, method: &str, range: RangeRequest) -> h2::RecvStream {
+    let response = send_call(cluster, method, &range).await;
+    response.await.expect("a header").into_body()
+}
+
+/// Sends a call of the service KV on a connection of its own.
+async fn send_call(cluster: &Cluster, method: &str, call: &impl Message) -> h2::client::ResponseFuture {
     let tcp = send(cluster.node(0).http_port(), b"").await;
     let (mut sender, connection) = h2::client::handshake(tcp).await.expect("HTTP/2");
     tokio::spawn(connection);
@@ -242,9 +248,9 @@ pub(super) async fn unread(cluster: &Cluster, method: &str, range: RangeRequest)
         .send_request(request.body(()).expect("a request"), false)
         .expect("a stream");
     let mut data = BytesMut::new();
-    raftkv_etcd::write_frame(&mut data, &range);
+    raftkv_etcd::write_frame(&mut data, call);
     body.send_data(data.freeze(), true).expect("an open stream");
-    response.await.expect("a header").into_body()
+    response
 }
 
 #[test]
@@ -292,6 +298,41 @@ fn a_large_range_of_the_gateway_is_not_in_memory_twice() {
     assert_peak_below(&cluster, 350);
 }
 
+/// The handshake and these requests of the native protocol.
+fn native_requests(requests: impl Iterator<Item = native::Request>) -> BytesMut {
+    let mut out = BytesMut::new();
+    native::encode_hello(&mut out, &Hello::new(Speaker::Client, None, None));
+    for (number, request) in requests.enumerate() {
+        native::encode_request(&mut out, RequestId(number as u64), 600_000, &request);
+    }
+    out
+}
+
+fn native_gets(numbers: std::ops::Range<usize>) -> BytesMut {
+    native_requests(numbers.map(|number| native::Request::Get {
+        key: format!("k{number:05}").into(),
+        consistency: native::Consistency::Linearizable,
+    }))
+}
+
+#[test]
+fn unread_values_of_medium_size_count_against_the_budget() {
+    const VALUES: usize = 4000;
+    let flags = "--request-timeout-ms 600000 --overlay-mib 8 --cache-mib 8";
+    let mut cluster = start_nodes_with(1, &Vec::from_iter(flags.split(' ')));
+    block_on(async { Etcd::of(&cluster, 0).await.fill(VALUES, 16_000).await });
+    restart_capped(&mut cluster);
+    block_on(async {
+        let (mut unread, requests) = (Vec::new(), native_gets(0..VALUES));
+        for _ in 0..12 {
+            unread.push(send(cluster.node(0).native_port(), &requests).await);
+            let etcd = Etcd::of(&cluster, 0).await;
+            assert_eq!(etcd.range(filled()).await.kvs.len(), VALUES);
+        }
+    });
+    assert_peak_below(&cluster, 400);
+}
+
 /// `COLD_VALUES=6000` runs it at ten times the size.
 #[test]
 fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
@@ -320,15 +361,7 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
         .timeout(10 * PATIENCE);
     runtime.block_on(async {
         let (client, etcd) = (client.build().unwrap(), Etcd::of(&cluster, 0).await);
-        // This client reads no answer.
-        let mut requests = BytesMut::new();
-        native::encode_hello(&mut requests, &Hello::new(Speaker::Client, None, None));
-        for number in 0..count {
-            let (key, consistency) = (key(number).into(), native::Consistency::Linearizable);
-            let get = native::Request::Get { key, consistency };
-            native::encode_request(&mut requests, RequestId(number as u64), 600_000, &get);
-        }
-        let _unread = send(cluster.node(0).native_port(), &requests).await;
+        let _unread = send(cluster.node(0).native_port(), &native_gets(0..count)).await;
         let reads = (0..count).map(async |number| {
             client
                 .get(key(number))
@@ -344,24 +377,61 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
     assert_peak_below(&cluster, 400);
 }
 
-#[test]
-fn unread_answers_of_writes_do_not_pile_up() {
+/// Lets `write` send 100 transactions with answers of 10 MB, which nobody reads.
+fn unread_answers_do_not_pile_up<T>(write: impl AsyncFn(&Cluster) -> T) {
     let cluster = start_nodes_with(1, &["--request-timeout-ms", "600000"]);
-    let get = |number| serde_json::json!({"get": {"key": format!("k{number:05}")}});
-    let put = serde_json::json!({"put": {"key": "done", "value": ""}});
-    let txn = serde_json::json!({"then": Vec::from_iter((0..10).map(get).chain([put]))});
-    let request = http("POST /v1/txn", &txn.to_string());
     let revision = || cluster.node(0).http().status().map(|status| status.revision);
     block_on(async {
         Etcd::of(&cluster, 0).await.fill(10, MB).await;
         let before = revision().expect("a status");
-        let _unread = join_all((0..100).map(|_| send(cluster.node(0).http_port(), &request))).await;
+        let _unread = join_all((0..100).map(|_| write(&cluster))).await;
         raftkv_harness::wait_for("all writes", raftkv_harness::Deadline::seconds(120), || {
             let is_done = revision().is_ok_and(|revision| revision >= before + 100);
             is_done.then_some(()).ok_or("some are missing")
         });
     });
     assert_peak_below(&cluster, 600);
+}
+
+#[test]
+fn unread_answers_of_writes_do_not_pile_up_in_http() {
+    let get = |number| serde_json::json!({"get": {"key": format!("k{number:05}")}});
+    let put = serde_json::json!({"put": {"key": "done", "value": ""}});
+    let txn = serde_json::json!({"then": Vec::from_iter((0..10).map(get).chain([put]))});
+    let request = http("POST /v1/txn", &txn.to_string());
+    unread_answers_do_not_pile_up(async |cluster| send(cluster.node(0).http_port(), &request).await);
+}
+
+#[test]
+fn unread_answers_of_writes_do_not_pile_up_in_the_native_protocol() {
+    let keys = Vec::from_iter((0..10).map(|number| format!("k{number:05}")));
+    let gets = keys.iter().map(|key| native::Op::Get {
+        keys: native::Keys::One(key.as_bytes()),
+        shape: native::Shape::Records,
+        limit: None,
+    });
+    let put = native::Op::Put {
+        key: b"done",
+        value: b"",
+        lifetime: native::Lifetime::Unlimited,
+        previous: native::Previous::Unwanted,
+    };
+    let request = native_write(&native::Command::Txn(native::Txn {
+        then: gets.chain([put]).collect(),
+        ..native::Txn::default()
+    }));
+    unread_answers_do_not_pile_up(async |cluster| send(cluster.node(0).native_port(), &request).await);
+}
+
+#[test]
+fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
+    let put = message!(RequestOp {
+        request_put: message!(PutRequest { key: "done" })
+    });
+    let txn = message!(TxnRequest {
+        success: vec![message!(RequestOp { request_range: filled() }), put]
+    });
+    unread_answers_do_not_pile_up(async |cluster| send_call(cluster, "Txn", &txn).await);
 }
 
 #[test]
