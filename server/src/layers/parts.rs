@@ -10,7 +10,7 @@ const REPLICA: &[&[&str]] = &[
     &["released"],
     &["interface"],
     &["formed"],
-    &["forming", "repair"],
+    &["repair"],
     &["transfer"],
     &["reading", "storage"],
     &["writing"],

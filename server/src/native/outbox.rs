@@ -85,7 +85,10 @@ impl Outbox {
         self.unanswered -= 1;
         self.requests.remove(&request);
 
-        if self.waiting.answers.is_empty() && self.large_part.is_empty() && self.unsent.len() < self.count_unsent() {
+        if self.waiting.answers.is_empty()
+            && self.large_part.is_empty()
+            && self.unsent.len() < self.count_unsent()
+        {
             encode_response(&mut self.unsent, request, &response);
             return;
         }

@@ -53,7 +53,7 @@ use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
 use self::pause_detector::PauseDetector;
 use self::starting::{Starting, own_purpose};
-use super::forming::hold_release::HoldRelease;
+use super::peers::hold_release::HoldRelease;
 use super::peers::reachability::Reachability;
 use super::peers::{ForLeader, Peers};
 use super::reading::lookups::Lookups;
@@ -81,7 +81,7 @@ use super::types::restart::Restart;
 use super::writing::backlog::{Backlog, Delays};
 use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
-use super::{FormedStatistics, LogEvent, Restored, ScrubStatus, Warning};
+use super::{FormedStatistics, LogEvent, Origin, Restored, ScrubStatus, Warning};
 use crate::replica::{Input, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
@@ -166,10 +166,7 @@ impl Formed {
                 is_stuck,
                 longest_ms,
             } => peers.waits_received(core, now, identity, (is_stuck, longest_ms), out),
-            NodeMessage::Restored {
-                introduction,
-                restore,
-            } => peers.meet(core, now, &introduction, Some(&restore), out),
+            NodeMessage::Restored { introduction, .. } => peers.meet(core, now, &introduction, out),
             NodeMessage::Archived { cluster, lag_us } => core.note_archive(now, cluster, lag_us),
             NodeMessage::Promises(promises) => core.note_promises(&promises, out),
             NodeMessage::PromisesNoted {
@@ -188,9 +185,9 @@ impl Formed {
                 term,
                 log_time_us,
             } => core.log_time_told(incarnation, raft::Term(term), log_time_us),
-            NodeMessage::Original { address, copy } => peers.original_answered(core, address, copy),
+            NodeMessage::Original { address, copy } => Peers::original_answered(core, address, copy),
             NodeMessage::Copy(presence) if presence.cluster == core.members.current().cluster => {
-                core.presences.hear_copy(&presence, now)
+                peers.hear_copy(&presence, now)
             }
             NodeMessage::Outdated { incarnation, address } => {
                 Peers::told_outdated(core, incarnation, &address, out)
@@ -205,17 +202,15 @@ impl Formed {
 
     pub(super) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Handled {
         self.pause_detector.look_around(&mut self.core, now);
-        let input = self.core.statements.hear(now, input);
-        let Some(input) = self.pass_to_repair(now, input, out) else {
+        let input = self.peers.statements.hear(now, input);
+        let Some(input) = input.and_then(|input| self.pass_to_repair(now, input, out)) else {
             return Handled::Accepted;
         };
         let mut is_repairable = true;
         match input {
             Input::Message(message) => self.handle_message(now, message, out),
             Input::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
-            Input::Peer(PeerMessage::Introduce(theirs)) => {
-                self.peers.meet(&mut self.core, now, &theirs, None, out)
-            }
+            Input::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
             Input::Peer(PeerMessage::Bootstrap(_)) => mark("founding ignored by a formed node"),
             Input::Peer(PeerMessage::Membership(message)) => {
                 self.peers.step(&mut self.core, now, &message, out)
@@ -460,7 +455,6 @@ impl Formed {
                     return;
                 }
                 if let Some(member) = self.core.members.current().member(envelope.from) {
-                    self.peers.heard_from(envelope.from);
                     self.core
                         .presences
                         .heard_from(member.identity, &member.address, now);
@@ -646,13 +640,7 @@ impl Formed {
 
     /// Dangers to the data that the parts know of.
     pub(super) fn warnings(&self, now: Time) -> impl Iterator<Item = Warning> {
-        let of_members = [
-            self.core.lost_writes_warning(now),
-            self.peers.warning(now),
-            self.core.only_voter_warning(),
-            self.core.presences.copy_warning(now),
-            self.peers.rejoin_warning(&self.core, now),
-        ];
+        let of_members = self.peers.warnings(&self.core, now);
         let of_data = self.integrity.warnings(&self.core);
         let of_time = [
             self.core.idempotency_warning(now),
@@ -668,11 +656,7 @@ impl Formed {
         let core = &self.core;
         if core.raft.is_behind() {
             Some(Restart::Behind)
-        } else if core.restoring.is_superseded() {
-            Some(Restart::Superseded)
-        } else if self.peers.is_empty_substitute(core) {
-            Some(Restart::SecondCluster)
-        } else if let Some(restart) = self.repair.restart() {
+        } else if let Some(restart) = self.peers.restart(core).or_else(|| self.repair.restart()) {
             Some(restart)
         } else {
             (core.presences.is_removed() && core.config.may_repair).then_some(Restart::Removed)
@@ -696,9 +680,12 @@ impl Formed {
         FormedStatistics::new(&self.core, self.writes.slowed(), now)
     }
 
-    /// Sends the bootstrap entry to the other members, now that it is durable here.
-    pub(super) fn announce(&self, out: &mut Outbox) {
-        self.peers.announce(&self.core, out);
+    /// Sets the origin of the data directory, before the first poll.
+    pub(super) fn set_origin(&mut self, now: Time, origin: Origin) {
+        self.peers
+            .member
+            .restoring
+            .set_origin(&mut self.core, now, origin);
     }
 
     /// Transfers leadership before this node stops.

@@ -31,7 +31,6 @@
 //!
 //! formed/      a node in a cluster: runs the parts below in their order
 //!
-//! forming/     a node without a log
 //! repair/      wrong and damaged data
 //!
 //! transfer/    snapshots and backups
@@ -41,7 +40,7 @@
 //!
 //! writing/     writes on their way into the log
 //!
-//! peers/       who joins, leaves or leads the cluster
+//! peers/       who founds, joins, leaves or leads the cluster
 //!
 //! shared/      consensus, store, members and mode, which all parts see
 //!
@@ -49,7 +48,6 @@
 //! ```
 
 mod formed;
-mod forming;
 mod interface;
 mod peers;
 #[cfg(any(test, feature = "simulation"))]
@@ -68,11 +66,11 @@ mod writing;
 /// The items of [`crate::internal`].
 pub(crate) mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
-    pub(crate) use crate::replica::forming::rejoin::Remains;
     pub use crate::replica::interface::{Found, Replica, Start};
+    pub use crate::replica::peers::standing::FOUNDING_WAIT;
+    pub(crate) use crate::replica::peers::standing::loss::Remains;
     pub use crate::replica::shared::input::{Handled, Input, ReadOptions};
     pub use crate::replica::shared::mode::{Mode, Outage};
-    pub use crate::replica::shared::standing::FOUNDING_WAIT;
     pub use crate::replica::types::config::ReplicaSettings;
     pub use crate::replica::types::mend::{Lacking, MendJob, MendScope, Mended};
     pub use crate::replica::types::output::Output;
@@ -83,7 +81,7 @@ pub(crate) mod unstable {
 pub use formed::statistics::{
     FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };
-pub use forming::rejoin::{DamagedFiles, DataLoss};
+pub use peers::standing::loss::{DamagedFiles, DataLoss};
 #[cfg(any(test, feature = "simulation"))]
 pub use planted::MUTANTS;
 #[allow(deprecated)]

@@ -6,8 +6,8 @@ use std::process::Command;
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use raftkv_client::Client;
-use raftkv_etcd::{Code, Message};
 use raftkv_etcd::messages::*;
+use raftkv_etcd::{Code, Message};
 use raftkv_harness::{Binaries, Cluster, PATIENCE, agent, block_on, eventually, post};
 use raftkv_protocol::{self as native, CheckedCommand, Hello, Limits, RequestId, Speaker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -429,7 +429,12 @@ fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
         request_put: message!(PutRequest { key: "done" })
     });
     let txn = message!(TxnRequest {
-        success: vec![message!(RequestOp { request_range: filled() }), put]
+        success: vec![
+            message!(RequestOp {
+                request_range: filled()
+            }),
+            put
+        ]
     });
     unread_answers_do_not_pile_up(async |cluster| send_call(cluster, "Txn", &txn).await);
 }

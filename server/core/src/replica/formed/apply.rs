@@ -161,7 +161,8 @@ impl Formed {
             };
             let (id, size_bytes) = (entry.id, entry.size_bytes());
             self.commit_writes.note_applied(entry);
-            self.core
+            self.peers
+                .member
                 .restoring
                 .note_applied(entry, revision, self.core.store.revision());
             self.unapplied.pop_front();
@@ -178,7 +179,7 @@ impl Formed {
         if let Some(events) = self.core.store.take_events() {
             out.push(Output::Record(events));
         }
-        if let Some(origin) = self.core.restoring.move_origin() {
+        if let Some(origin) = self.peers.member.restoring.move_origin() {
             out.push(Output::RecordOrigin(origin));
         }
         self.flushes.batch_applied(&self.core, out);

@@ -71,7 +71,7 @@ impl Formed {
         }
         let Some(leader) = leader(core, now) else {
             let voters = core.raft.configuration().voters.len();
-            let census = core.census(now);
+            let census = self.peers.census(core, now);
             if census.knows_a_cause() && !census.has_majority() {
                 return Some(format!("no leader is known, because {}", census.advice()));
             }

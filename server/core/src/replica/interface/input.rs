@@ -56,7 +56,7 @@ impl Replica {
                 _ if matches!(input, Input::StateDamaged { .. } | Input::FetchDamaged { .. }) => {
                     return Handled::Unrepairable;
                 }
-                Phase::Bootstrapping(_) => self.handle_unformed(now, input),
+                Phase::Newcomer(_) => self.handle_unformed(now, input),
                 // Nothing is guaranteed before the log is durable, and peers repeat what matters.
                 Phase::Creating { .. } => mark("event ignored while the log is created"),
             },

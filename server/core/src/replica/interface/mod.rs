@@ -18,9 +18,9 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
 use super::formed::Formed;
-use super::forming::bootstrap::Bootstrapped;
-use super::forming::bootstrapping::Bootstrapping;
-use super::forming::rejoin::Progress;
+use super::peers::standing::bootstrap::Bootstrapped;
+use super::peers::standing::loss::Progress;
+use super::peers::standing::newcomer::Newcomer;
 use super::shared::outbox::Outbox;
 use super::shared::warnings::Reported;
 use super::types::config::ReplicaSettings;
@@ -49,7 +49,7 @@ pub struct Replica {
 
 #[derive(Debug)]
 enum Phase {
-    Bootstrapping(Box<Bootstrapping>),
+    Newcomer(Box<Newcomer>),
     /// The log with the bootstrap entry is being created; the node sends nothing until that is durable.
     Creating {
         bootstrapped: Box<Bootstrapped>,
@@ -70,7 +70,7 @@ impl Phase {
     fn formed_mut(&mut self) -> Option<&mut Formed> {
         match self {
             Phase::Formed(formed) => Some(formed),
-            Phase::Bootstrapping(_) | Phase::Creating { .. } => None,
+            Phase::Newcomer(_) | Phase::Creating { .. } => None,
         }
     }
 }
@@ -79,8 +79,8 @@ impl Replica {
     /// Appends one batch to `outputs`, for all inputs since the last poll.
     pub fn poll(&mut self, now: Time, outputs: &mut Vec<Output>) {
         match &mut self.phase {
-            Phase::Bootstrapping(bootstrapping) => {
-                if let Some(bootstrapped) = bootstrapping.poll(now, &mut self.rng, &mut self.out) {
+            Phase::Newcomer(newcomer) => {
+                if let Some(bootstrapped) = newcomer.poll(now, &mut self.rng, &mut self.out) {
                     mark("cluster founded");
                     self.create_log(bootstrapped, Author::Itself);
                 }
@@ -116,7 +116,7 @@ impl Replica {
             return Time(0);
         }
         match &self.phase {
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.next_deadline(),
+            Phase::Newcomer(newcomer) => newcomer.next_deadline(),
             Phase::Creating { .. } => Time::NEVER,
             Phase::Formed(formed) => formed.next_deadline(),
         }
@@ -133,7 +133,7 @@ impl Replica {
     pub(super) fn formed(&self) -> Option<&Formed> {
         match &self.phase {
             Phase::Formed(formed) => Some(formed),
-            Phase::Bootstrapping(_) | Phase::Creating { .. } => None,
+            Phase::Newcomer(_) | Phase::Creating { .. } => None,
         }
     }
 }

@@ -9,7 +9,7 @@ use raftkv_raft::{self as raft, Time};
 use super::{Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::formed::alarms::Alarms;
-use crate::replica::forming::rejoin::Progress;
+use crate::replica::peers::standing::loss::Progress;
 use crate::replica::shared::mode::{Mode, Outage, SHUTTING_DOWN};
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::restart::Restart;
@@ -29,7 +29,7 @@ impl Replica {
     pub(super) fn explain(&self, now: Time, outage: Outage) -> String {
         match &self.phase {
             _ if outage == Outage::Stopping => SHUTTING_DOWN.to_owned(),
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.explanation(now),
+            Phase::Newcomer(newcomer) => newcomer.explanation(now),
             Phase::Creating { .. } => "the cluster is being formed, retry".to_owned(),
             Phase::Formed(formed) => formed.core.explain(outage),
         }
@@ -62,7 +62,7 @@ impl Replica {
 
     fn rejoin_repair(&self) -> Option<Repair> {
         match &self.phase {
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.repair(),
+            Phase::Newcomer(newcomer) => newcomer.repair(),
             Phase::Creating { .. } | Phase::Formed(_) => self.rejoin.as_ref().map(Progress::repair),
         }
     }
@@ -70,7 +70,7 @@ impl Replica {
     /// The reason why the node cannot continue with its data directory.
     pub(in crate::replica) fn restart(&self) -> Option<Restart> {
         match &self.phase {
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.restart(),
+            Phase::Newcomer(newcomer) => newcomer.rejoining.restart,
             Phase::Creating { .. } => None,
             Phase::Formed(formed) => formed.restart(),
         }
@@ -81,7 +81,7 @@ impl Replica {
     #[must_use]
     pub fn is_removed(&self) -> bool {
         match &self.phase {
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_removed(),
+            Phase::Newcomer(newcomer) => newcomer.rejoining.is_removed(),
             Phase::Creating { .. } => false,
             Phase::Formed(formed) => formed.core.presences.is_removed(),
         }
@@ -221,7 +221,7 @@ impl Replica {
                 revision: self.revision(),
                 ..formed.status(now)
             },
-            Phase::Bootstrapping(_) | Phase::Creating { .. } => Status {
+            Phase::Newcomer(_) | Phase::Creating { .. } => Status {
                 name: self.settings.introduction.name.clone(),
                 role: RoleName::Learner,
                 leader: None,

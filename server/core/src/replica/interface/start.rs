@@ -6,9 +6,9 @@ use raftkv_raft::{RestoreError, Time};
 use super::{Phase, Replica};
 use crate::log::LogDamage;
 use crate::replica::formed::Formed;
-use crate::replica::forming::bootstrapping::Bootstrapping;
-use crate::replica::forming::rejoin::Progress;
-use crate::replica::peers::{ignored_flags, not_named};
+use crate::replica::peers::standing::loss::Progress;
+use crate::replica::peers::standing::member::ignored_flags;
+use crate::replica::peers::standing::newcomer::Newcomer;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
@@ -71,8 +71,8 @@ impl Replica {
         let mut out = Outbox::default();
         let phase = match restored {
             None => {
-                let bootstrapping = Bootstrapping::new(&settings, now);
-                Phase::Bootstrapping(Box::new(bootstrapping))
+                let newcomer = Newcomer::new(&settings, now);
+                Phase::Newcomer(Box::new(newcomer))
             }
             Some(restored) => {
                 let mut formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
@@ -99,9 +99,9 @@ impl Replica {
     /// Continues from what the start has found. [`Node`](crate::replica::Node) passes that on piece by piece.
     pub(in crate::replica) fn note_found(&mut self, now: Time, found: Found) {
         match &mut self.phase {
-            Phase::Bootstrapping(bootstrapping) => {
+            Phase::Newcomer(newcomer) => {
                 if let Some(loss) = found.loss {
-                    bootstrapping.set_loss(loss);
+                    newcomer.set_loss(loss);
                 }
             }
             Phase::Creating { .. } => {}
@@ -126,7 +126,7 @@ impl Replica {
                     formed.core.presences.part = Part::Stopped(stop);
                 }
                 if let Some(origin) = found.origin {
-                    formed.core.set_origin(now, origin);
+                    formed.set_origin(now, origin);
                 }
                 if found.damage != DamageRecord::default() {
                     formed.restore_damage(found.damage, &mut self.out);
@@ -142,7 +142,7 @@ impl Replica {
     pub(in crate::replica) fn change_settings(&mut self, change: impl FnOnce(&mut ReplicaSettings)) {
         change(&mut self.settings);
         match &mut self.phase {
-            Phase::Bootstrapping(bootstrapping) => bootstrapping.rejoining.is_off = !self.settings.may_repair,
+            Phase::Newcomer(newcomer) => newcomer.rejoining.may_repair = self.settings.may_repair,
             Phase::Creating { .. } => {}
             Phase::Formed(formed) => formed.core.set_config(self.settings.clone()),
         }
@@ -157,7 +157,13 @@ fn log_restart(core: &Core, out: &mut Outbox) {
     let ignored_join = core.config.join.clone().filter(|_| core.is_bootstrapped_alone());
     let log_events = [
         ignored_flags(ours, stored).filter(|_| !may_grow),
-        not_named(ours, stored),
+        // A log that has not reached the admission needs no command.
+        (stored.member(core.raft.id()).is_none() && stored.was_removed(ours.identity)).then(|| {
+            LogEvent::NotAMember {
+                cluster: stored.cluster,
+                command: stored.command_to_admit(&ours.name),
+            }
+        }),
         ignored_join.map(|at| LogEvent::JoinIgnored { at }),
     ];
     for log_event in log_events.into_iter().flatten() {

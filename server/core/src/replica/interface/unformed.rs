@@ -1,58 +1,24 @@
 //! The events of a node without a log, and the creation of its log.
 
-use raftkv_protocol::{MembershipMessage, PeerMessage};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
 use super::{Author, Phase, Replica};
 use crate::replica::formed::Formed;
-use crate::replica::forming::bootstrap::Bootstrapped;
-use crate::replica::forming::rejoin::Progress;
-use crate::replica::types::mend::Mended;
+use crate::replica::peers::standing::bootstrap::Bootstrapped;
+use crate::replica::peers::standing::loss::Progress;
 use crate::replica::{Input, LogEvent, Output};
 
 impl Replica {
     pub(super) fn handle_unformed(&mut self, now: Time, event: Input) {
-        let Phase::Bootstrapping(bootstrapping) = &mut self.phase else {
-            return;
-        };
-        match bootstrapping.statements.hear(now, event) {
-            Input::Peer(PeerMessage::Introduce(theirs)) => {
-                bootstrapping.meet(now, &theirs, None, &mut self.out)
+        if let Phase::Newcomer(newcomer) = &mut self.phase
+            && let Some(bootstrapped) = newcomer.handle(now, event, &mut self.out)
+        {
+            if bootstrapped.admitted_as.is_some() {
+                mark("node let into a running cluster");
+                self.rejoin = newcomer.rejoining.cause().map(Progress::new);
             }
-            Input::Peer(PeerMessage::Bootstrap(bootstrap)) => {
-                if let Some(bootstrapped) = bootstrapping.accept(&bootstrap) {
-                    self.create_log(bootstrapped, Author::Another);
-                }
-            }
-            Input::Peer(PeerMessage::Membership(MembershipMessage::Admit(admission))) => {
-                if let Some(bootstrapped) = bootstrapping.admit(&admission) {
-                    mark("node let into a running cluster");
-                    self.rejoin = bootstrapping.rejoining.cause().map(Progress::new);
-                    self.create_log(bootstrapped, Author::Another);
-                }
-            }
-            Input::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
-                bootstrapping.membership_status(&reply)
-            }
-            Input::Peer(PeerMessage::Membership(MembershipMessage::Version(message))) => {
-                bootstrapping.version_received(now, &message)
-            }
-            Input::Peer(PeerMessage::Membership(MembershipMessage::Present(presence))) => {
-                bootstrapping.called(now, &presence, &mut self.out)
-            }
-            Input::Peer(PeerMessage::Membership(
-                MembershipMessage::JoinRequest(_) | MembershipMessage::Room(_) | MembershipMessage::Urls(_),
-            )) => mark("membership message to an unformed node dropped"),
-            Input::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
-            Input::Message(message) => bootstrapping.step(now, message, &mut self.out),
-            Input::Mended(result) => {
-                if let Mended::Read(read) = *result {
-                    bootstrapping.pieces_read(read, &mut self.out);
-                }
-            }
-            // The others are results of an earlier process, or concern a state or a member. A node without a log has neither.
-            _ => {}
+            self.create_log(bootstrapped, Author::Another);
         }
     }
 
@@ -89,7 +55,7 @@ impl Replica {
         }
         formed.core.admitted_as = bootstrapped.admitted_as;
         if *author == Author::Itself {
-            formed.announce(&mut self.out);
+            formed.core.send_bootstrap(&mut self.out);
             self.out
                 .log_event(LogEvent::Bootstrapped(bootstrapped.membership.cluster));
         }

@@ -6,7 +6,7 @@ use raftkv_raft::{self as raft, ChangeChecks, Time};
 
 use super::Peers;
 use super::follow_ups::learner;
-use super::rejoins::{occupant, with_successor};
+use super::standing::member::replacement::{occupant, with_successor};
 use crate::membership::{Membership, Replacement};
 use crate::replica::shared::core::Core;
 
@@ -54,7 +54,7 @@ impl Peers {
         let Some(theirs) = self.candidate(core, now, name) else {
             return Ok(None);
         };
-        self.check_version(core, now, theirs)?;
+        self.check_version(core, theirs)?;
         self.check_address(core, theirs, None)?;
         let mut membership = with_learner(current, theirs);
         if promotion == Promotion::Asked {
@@ -123,7 +123,7 @@ impl Peers {
         if force == Force::No && !is_gone && core.is_alive(now, old) {
             return Err(Peers::is_alive_still(name));
         }
-        self.check_version(core, now, theirs)?;
+        self.check_version(core, theirs)?;
         self.check_address(core, theirs, Some(old))?;
         let mut membership = with_learner(current, theirs);
         membership.replacing.push(Replacement {
@@ -152,7 +152,7 @@ impl Peers {
         match (theirs, current.member(raft::NodeId(learner.0))) {
             (Some(_), lost) if is_alive && place == lost => Ok(None),
             (Some(theirs), Some(lost)) if !is_alive => {
-                self.check_version(core, now, theirs)?;
+                self.check_version(core, theirs)?;
                 if place.is_none() {
                     self.check_address(core, theirs, None)?;
                 }
@@ -209,10 +209,10 @@ impl Peers {
     }
 
     /// Refuses a new node whose build cannot apply the log.
-    pub(super) fn check_version(&self, core: &Core, now: Time, theirs: &Introduction) -> Result<(), Unfit> {
+    pub(super) fn check_version(&self, core: &Core, theirs: &Introduction) -> Result<(), Unfit> {
         let (version, highest) = (
             core.members.version(),
-            self.new_nodes.highest(now, theirs.identity),
+            self.statements.highest_version(theirs.identity),
         );
         if highest >= version || mutant("older_build_admitted") {
             return Ok(());

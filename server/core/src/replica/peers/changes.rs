@@ -6,7 +6,7 @@
 //!
 //! Automatic changes: a learner that has caught up becomes a voter (R60), a joint configuration is left
 //! (R59), changed addresses and URLs are stored, and nodes with a reservation are admitted, as are the listed
-//! peers of a node that bootstrapped alone. `rejoins.rs` replaces members that have lost their log.
+//! peers of a node that bootstrapped alone. `standing/` replaces members that have lost their log.
 //!
 //! A refused request has changed nothing. If a request times out after its change was proposed, the outcome
 //! is unknown.
@@ -24,7 +24,7 @@ use raftkv_raft::{self as raft, ChangeChecks, ChangeError, ConfigurationChange, 
 
 use super::ForLeader;
 use super::Peers;
-use super::rejoins::roster_with_successor;
+use super::standing::member::replacement::roster_with_successor;
 use crate::membership::{Initiator, Membership, Roster};
 use crate::replica::Hop;
 use crate::replica::shared::core::Core;
@@ -247,8 +247,7 @@ impl Peers {
             self.grow(core, now);
             self.promote_who_caught_up(core, now);
             self.store_urls(core, now);
-            self.drop_needless_successor(core, now);
-            self.rejoins.follow_learners(core, now);
+            self.follow_replacements(core, now);
         }
         forwarded
     }
@@ -321,8 +320,9 @@ impl Peers {
         change: &mut PendingChange,
         command: &MemberCommand,
     ) -> Look {
-        if let MemberCommand::Replace { name, force } = command
-            && self.is_replaced_already(core, now, change, (name, *force))
+        if let MemberCommand::Replace { name, .. } = command
+            && now >= change.ticket.leader_deadline.min(change.ticket.deadline)
+            && self.is_replaced_already(core, now, name)
         {
             return Look::Done;
         }

@@ -6,6 +6,7 @@ use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, ChangeChecks, Configuration, RoleName, Time};
 
 use super::Peers;
+use super::standing::decision::member;
 use crate::membership::Membership;
 use crate::replica::LogEvent;
 use crate::replica::shared::core::Core;
@@ -48,7 +49,7 @@ impl Peers {
             let before = index.previous().map(|before| core.members.as_of(before));
             let before = before.into_iter().flat_map(Membership::everyone);
             for member in before.filter(|member| membership.was_removed(member.identity)) {
-                self.tell_removed(core, member.identity, &member.address, out);
+                core.tell_removed(member.identity, &member.address, out);
             }
         }
         out.log_event(LogEvent::MembersChanged(membership.clone()));
@@ -96,7 +97,7 @@ impl Peers {
             let is_taken = current.named(&theirs.name).is_some() || current.was_removed(identity);
             let candidate = self.candidate(core, now, &theirs.name);
             let is_there = candidate.is_some_and(|candidate| candidate.identity == identity);
-            if is_taken || !is_there || self.check_version(core, now, &theirs).is_err() {
+            if is_taken || !is_there || self.check_version(core, &theirs).is_err() {
                 continue;
             }
             // The reservation may have been used or removed since the join request.
@@ -165,11 +166,5 @@ impl Peers {
 
 /// The member entry of a node that joins.
 pub(super) fn learner(theirs: &Introduction) -> Member {
-    Member {
-        name: theirs.name.clone(),
-        identity: theirs.identity,
-        address: theirs.address.clone(),
-        http: theirs.http.clone(),
-        voter: false,
-    }
+    member(theirs, false)
 }

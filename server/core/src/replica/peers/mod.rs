@@ -5,17 +5,14 @@
 //! reservation from etcd's `MemberAdd` is added without a request. `membership.rs` is only the format of the list.
 //!
 //! ```text
-//! introductions.rs     contacts with nodes outside of the cluster
-//! claims.rs            calls to silent members, and the end of a cluster that gives way
-//! joining.rs           join requests and admission
-//! rejoins.rs           replacement of a member that has lost its log
-//! new_nodes.rs         cluster versions of nodes without a log
+//! standing/            who is who: founding, joining, rejoining, restoring, copies and second clusters
 //! changes.rs           membership requests; roster_changes.rs has those by public id
 //! change_steps.rs      the configuration that each request leads to
 //! placement.rs         requests for preferred leaders and for a switch of the voters
 //! follow_ups.rs        automatic membership changes
 //! raising.rs           requests to raise the cluster version
-//! presence.rs          announcements of addresses and incarnations; urls.rs has those of URLs
+//! hold_release.rs      the end of the hold after an import, when enough members have the data
+//! urls.rs              announcements of URLs
 //! reachability.rs      members that cannot reach this node
 //! rooms.rs             the disk space of the members
 //! planned_transfer.rs  transfers of leadership on request, and before a stop
@@ -26,40 +23,32 @@
 
 mod change_steps;
 mod changes;
-mod claims;
 mod follow_ups;
 mod forced_transfer;
-mod introductions;
-mod joining;
+pub(super) mod hold_release;
 mod lags;
-pub(super) mod new_nodes;
 mod placement;
 mod planned_transfer;
 mod preference;
-mod presence;
 mod raising;
 pub(super) mod reachability;
-mod rejoins;
 mod rooms;
 mod roster_changes;
+pub(super) mod standing;
 mod urls;
 
 use raftkv_protocol::{Address, MembershipMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Index, Time};
 
-use crate::replica::peers::new_nodes::NewNodes;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
 use changes::{Changes, Stage};
 pub(super) use changes::{MAX_PENDING, PendingChange, Requested};
-use claims::Claims;
 use forced_transfer::Relief;
-use introductions::Meeting;
-pub(super) use introductions::{ignored_flags, not_named};
-use joining::Joining;
 use raising::Raising;
-use rejoins::Rejoins;
+use standing::member::Insider;
+use standing::statements::Statements;
 
 /// A request that this node cannot carry out, because it does not lead.
 #[derive(Debug)]
@@ -72,14 +61,11 @@ pub(super) enum ForLeader {
 /// Contacts with other nodes, and changes of the members.
 #[derive(Debug)]
 pub(super) struct Peers {
-    meeting: Meeting,
-    claims: Claims,
-    joining: Joining,
+    pub(super) statements: Statements,
+    pub(super) member: Insider,
     changes: Changes,
-    rejoins: Rejoins,
     relief: Relief,
     raising: Raising,
-    new_nodes: NewNodes,
     offers: preference::Offers,
     lags: lags::Lags,
 }
@@ -87,16 +73,12 @@ pub(super) struct Peers {
 impl Peers {
     /// Creates the state. `commit` is the last entry that was known to be committed before the start.
     pub(super) fn new(core: &Core, commit: Index, now: Time) -> Peers {
-        let (bootstrap, members) = (core.members.bootstrap_payload(), core.members.current());
         Peers {
-            meeting: Meeting::new(bootstrap, &core.config.introduction, members, now),
-            claims: Claims::default(),
-            joining: Joining::new(),
+            statements: Statements::default(),
+            member: Insider::new(core, now),
             changes: Changes::new(core.members.latest_as_of(commit).0),
-            rejoins: Rejoins::default(),
             relief: Relief::default(),
             raising: Raising::default(),
-            new_nodes: NewNodes::default(),
             offers: preference::Offers::default(),
             lags: lags::Lags::new(),
         }
@@ -131,40 +113,26 @@ impl Peers {
                 self.membership_status_received(core, now, reply, out)
             }
             MembershipMessage::Room(report) => self.room_received(core, now, report),
-            MembershipMessage::Version(message) => self.version_received(core, now, message, out),
+            MembershipMessage::Version(message) => self.version_received(core, message, out),
             MembershipMessage::Urls(report) => self.urls_received(core, report),
             MembershipMessage::Admit(_) => mark("admission ignored by a formed node"),
         }
     }
 
-    /// Decides whether this node takes part beside other clusters. It precedes the timers of consensus.
-    pub(super) fn decide_part(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
-        self.follow_restored_peers(core);
-        core.poll_restoring(now, out);
-        self.judge_claims(core, now, out);
-    }
-
     /// Sends and changes what is due. Returns the requests to forward to the leader.
     pub(super) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) -> Vec<(Address, ForLeader)> {
-        self.request_to_join(core, now, out);
         let mut forwarded = self.drive_changes(core, now, out);
         forwarded.extend(self.drive_raises(core, now, out));
         self.report_stuck_work(core, now, out);
         self.seek_relief(core, now, out);
         self.follow_lags(core, now);
-        self.tell_presence(core, now, out);
-        self.call_silent_members(core, now, out);
-        self.call_candidates(core, now, out);
+        self.repeat_statements(core, now, out);
         forwarded
     }
 
     pub(super) fn next_deadline(&self, core: &Core) -> Time {
-        core.presences
-            .next_telling()
-            .min(self.next_call(core))
-            .min(self.claims.next_call())
+        self.next_statement(core)
             .min(self.next_change(core))
             .min(self.raising.next_deadline())
-            .min(self.meeting.next_join_request())
     }
 }

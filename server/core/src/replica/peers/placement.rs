@@ -13,8 +13,8 @@ use super::change_steps::named;
 use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or_later};
 use super::roster_changes::majority_wait;
 use crate::membership::{Membership, Preference};
+use crate::replica::peers::standing::TELL_INTERVAL;
 use crate::replica::shared::core::Core;
-use crate::replica::shared::standing::TELL_INTERVAL;
 
 /// Returns whether the committed configuration shows the result.
 fn is_committed(core: &Core, placement: &Placement) -> bool {
@@ -33,9 +33,9 @@ fn is_committed(core: &Core, placement: &Placement) -> bool {
 }
 
 /// Returns whether this leader hears a majority of the new voters, but none of them does.
-fn are_split(core: &Core, now: Time, members: &Membership) -> bool {
+fn are_split(peers: &Peers, core: &Core, now: Time, members: &Membership) -> bool {
     let voters = members.configuration().voters;
-    let reaches = |node| core.reaches_a_majority(now, node, &voters);
+    let reaches = |node| peers.reaches_a_majority(core, now, node, &voters);
     reaches(core.raft.id()) && !voters.iter().copied().any(reaches)
 }
 
@@ -83,7 +83,7 @@ impl Peers {
             }
             Placement::Voters(_) => members = members.with_voters(names),
         }
-        if members.outgoing.is_some() && are_split(core, now, &members) {
+        if members.outgoing.is_some() && are_split(self, core, now, &members) {
             // The accounts can be one announcement old.
             return match now.since(pending.since) < TELL_INTERVAL + majority_wait(core) {
                 true => Look::Waits,

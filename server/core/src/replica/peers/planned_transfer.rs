@@ -119,7 +119,7 @@ impl Peers {
         let fit = |is_wanted: &dyn Fn(raft::NodeId) -> bool| {
             core.raft.best_successor_of(now, |peer| {
                 self.relief.is_fit(now, peer.peer)
-                    && core.reaches_a_majority(now, peer.peer, &core.raft.configuration().voters)
+                    && self.reaches_a_majority(core, now, peer.peer, &core.raft.configuration().voters)
                     && is_wanted(peer.peer)
             })
         };

@@ -168,7 +168,7 @@ impl Peers {
             && core.raft.transfer_target().is_none()
             && self.may_change(core)
             && core.raft.is_caught_up(now, node)
-            && core.reaches_a_majority(now, node, &core.raft.configuration().voters)
+            && self.reaches_a_majority(core, now, node, &core.raft.configuration().voters)
             && self.relief.can_win(core, now, node)
             && core.raft.transfer(now, node).is_ok()
         {

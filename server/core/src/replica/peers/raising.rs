@@ -18,7 +18,7 @@ use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 use super::ForLeader;
 use super::{Peers, changes};
 use crate::replica::Hop;
-use crate::replica::peers::new_nodes::send_version;
+use crate::replica::peers::standing::send_version;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
 
@@ -104,20 +104,14 @@ impl Peers {
         ticket.deadline = changes::deadline(ticket.hop, ticket.deadline);
         self.raising.pending.push(Raise {
             replies_until: ticket.leader_deadline.min(ticket.deadline),
-            number: core.presences.incarnation().wrapping_add(ticket.token().0),
+            number: core.presences.incarnation.wrapping_add(ticket.token().0),
             ticket,
             replies: BTreeMap::new(),
             is_proposed: false,
         });
     }
 
-    pub(super) fn version_received(
-        &mut self,
-        core: &Core,
-        now: Time,
-        message: &VersionMessage,
-        out: &mut Outbox,
-    ) {
+    pub(super) fn version_received(&mut self, core: &Core, message: &VersionMessage, out: &mut Outbox) {
         match *message {
             VersionMessage::Query { ref from, number } => {
                 let (identity, highest) = (core.config.introduction.identity, ClusterVersion::HIGHEST);
@@ -145,7 +139,8 @@ impl Peers {
                     raise.replies.insert(identity, highest);
                 }
             }
-            _ => self.new_nodes.note(now, message),
+            // The table of statements has the versions of newcomers.
+            _ => {}
         }
     }
 

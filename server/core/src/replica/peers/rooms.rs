@@ -11,9 +11,9 @@ use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, Configuration, Index, RoleName, Time};
 
 use super::Peers;
+use crate::replica::peers::standing::ALIVE;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::space::Lack;
-use crate::replica::shared::standing::ALIVE;
 
 /// Time for which a member's report is valid. Reports come at least every two seconds.
 pub(super) const REPORT_HOLDS: Duration = Duration::from_secs(5);

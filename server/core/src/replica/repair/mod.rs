@@ -5,7 +5,7 @@
 //! | history | The node discards it through the damaged memtable. Other members keep theirs. |
 //! | a log segment | The node cuts it once its entries are flushed. |
 //! | the state | The node keeps voting, and reads a backup from any member. Without one it verifies its own again. |
-//! | term, vote or an unflushed entry | None: the node rejoins with a new identity (`forming/rejoin.rs`). |
+//! | term, vote or an unflushed entry | None: the node rejoins with a new identity (`peers/standing/`). |
 //!
 //! ```text
 //! integrity/       comparison of states and stored records, and verification of files

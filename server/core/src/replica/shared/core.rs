@@ -20,9 +20,7 @@ use super::members::{Members, contradiction, may_grow};
 use super::outbox::Outbox;
 use super::presences::Presences;
 use super::promises::Promises;
-use super::restoring::Restoring;
 use super::space::Space;
-use super::standing::statements::Statements;
 use super::waits::Waits;
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::{
@@ -42,8 +40,6 @@ pub(crate) struct Core {
     /// Public id from this node's admission, which its log shows only later.
     pub(crate) admitted_as: Option<MemberId>,
     pub(crate) presences: Presences,
-    pub(crate) statements: Statements,
-    pub(crate) restoring: Restoring,
     pub(crate) clock: LogClock,
     pub(crate) promises: Promises,
     pub(crate) space: Space,
@@ -114,14 +110,11 @@ impl Core {
             last: log.last,
             applied: store.applied().unwrap_or(log.base.index),
         };
-        let ours = (config.introduction.identity, &config.introduction.address);
-        let id = raft::NodeId(ours.0.0);
+        let id = raft::NodeId(config.introduction.identity.0);
         planted!("quarantine_forgotten_at_restart" => let quarantine = None);
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.
-            presences: Presences::new(seed, ours, members.current(), now),
-            statements: Statements::default(),
-            restoring: Restoring::new(&members, &config, now),
+            presences: Presences::new(seed, &config.introduction, members.current(), now),
             raft: Raft::new(id, config.raft.clone(), to_raft, seed, now)?,
             store,
             store_number,
@@ -179,7 +172,7 @@ impl Core {
         let itself = self.presences.address(identity);
         itself
             .or_else(|| self.members.address(node))
-            .or_else(|| self.presences.learned_addresses(identity))
+            .or_else(|| self.presences.learned_addresses.get(&identity))
     }
 
     /// Uses the content of a received snapshot.

@@ -1,7 +1,9 @@
 //! The configurations in this node's log. Each lists the members with names and addresses.
 
 use bytes::Bytes;
-use raftkv_protocol::{Address, ClusterVersion, LeaderHint, Member, MemberId, NodeId};
+use raftkv_protocol::{
+    Address, ClusterVersion, Introduction, LeaderHint, Member, MemberId, NodeId, NodeName,
+};
 use raftkv_raft::{self as raft, Entry, EntryKind, Index};
 
 use crate::membership::{Membership, Roster, UnreadableMembership, cluster_version_in};
@@ -248,6 +250,17 @@ impl Members {
 
 pub(crate) fn contradiction(what: String) -> raft::RestoreError {
     raft::RestoreError::Contradiction { what }
+}
+
+/// Returns whether no other member votes, so that nobody could confirm this node.
+pub(crate) fn is_only_voter(members: &Membership, identity: NodeId) -> bool {
+    let mut everyone = members.everyone();
+    everyone.all(|member| member.identity == identity || !member.voter)
+}
+
+/// The nodes of `--peers`, except the node itself.
+pub(crate) fn others(node: &Introduction) -> impl Iterator<Item = &(NodeName, Address)> {
+    node.peers.iter().filter(|(name, _)| *name != node.name)
 }
 
 /// Returns whether the cluster was bootstrapped by one node alone. Such a cluster admits the peers that its

@@ -8,9 +8,6 @@
 //! status.rs     headers and refusals
 //! members.rs    configurations in the log
 //! presences.rs  addresses of the members, and whether this node participates
-//! restoring.rs  one cluster from nodes that were restored separately
-//! account.rs    what this node says about itself
-//! standing/     who is who: what other nodes say about themselves, and what follows
 //! log_clock.rs  log time, the clock for leases and expiring keys
 //! promises.rs   renewals of leases that the log does not have yet
 //! space.rs      puts refused before the disk is full
@@ -20,7 +17,6 @@
 //! translate.rs  consensus messages to and from the wire format
 //! ```
 
-pub(super) mod account;
 pub(super) mod core;
 pub(super) mod expiry;
 pub(super) mod input;
@@ -30,9 +26,7 @@ pub(super) mod mode;
 pub(super) mod outbox;
 pub(super) mod presences;
 pub(super) mod promises;
-pub(super) mod restoring;
 pub(super) mod space;
-pub(super) mod standing;
 pub(super) mod status;
 pub(super) mod translate;
 pub(super) mod waits;

@@ -16,6 +16,7 @@ use raftkv_protocol::ErrorCode;
 use raftkv_protocol::internal::Reason;
 
 use super::core::Core;
+use super::presences::Part;
 use crate::replica::Quarantine;
 
 /// Error message for requests and watches during a graceful shutdown.
@@ -87,7 +88,7 @@ impl Core {
     /// The mode, apart from a shutdown, which changes nothing for the parts of a node.
     pub(crate) fn mode(&self) -> Mode {
         let (votes, applies) = (
-            self.presences.takes_part() && !self.raft.is_behind(),
+            self.presences.part == Part::Takes && !self.raft.is_behind(),
             !self.is_damaged,
         );
         let outage = if self.quarantine.is_some() {
@@ -97,7 +98,7 @@ impl Core {
         } else if !votes {
             Some(Outage::Suspended)
         } else {
-            self.restoring.is_forming().then_some(Outage::Restoring)
+            self.presences.awaits_second_voter.then_some(Outage::Restoring)
         };
         Mode {
             votes,

@@ -1,37 +1,17 @@
-//! Addresses and incarnations of the members, which announce them to each other. So an address may change
-//! while the identity stays, a removed node learns of its removal, and two processes on copies of one data
-//! directory are detected.
-//!
-//! ```text
-//! start ──(the stored address is this node's)──► participates ──(Duplicate, Removed)──► suspended
-//!   └─────(another address is stored)──────────► asks ──(Welcome)──► participates
-//!                                                  └────(Original)─► suspended until it stops
-//! ```
-//! A node that asks or is suspended neither sends nor accepts consensus messages: it does not vote or
-//! acknowledge entries. Of two processes with one identity, one that has missed a move loses (`peers/presence.rs`). If
-//! no record tells them apart, the one that is known to be alive wins; the later
-//! one waits until nobody has heard of the other for [`ALIVE`].
-//!
-//! Silence proves a move only if the two have never run side by side. So a suspended node also calls the address of the
-//! other process. An answer that names its incarnation proves that it is a *known copy*; announcements prove nothing,
-//! because they can be late. A known copy stays suspended, and tells the members. They remember its address, so that a
-//! restart of the copy does not help it.
+//! The processes of the members, and whether this node takes part. `peers/standing/` decides both; the other parts read
+//! the results here.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use raftkv_protocol::{Address, ClusterId, NodeId, Presence};
-use raftkv_raft::simulation::{mutant, planted};
+use raftkv_protocol::{Address, Introduction, NodeId};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
-use super::standing::{ALIVE, MAX_ADDRESSES, TELL_INTERVAL};
-use super::warnings::{Warning, WarningKind};
+use super::members::is_only_voter;
 use crate::membership::Membership;
-use crate::replica::types::log_event::Repeated;
 use crate::replica::types::stop::Stop;
 
-/// Duration of the warning about a copy after its last announcement.
-const COPY_WARNING: Duration = Duration::from_secs(30);
+/// Maximum number of remembered addresses, which exceeds the size of any cluster.
+pub(crate) const MAX_ADDRESSES: usize = 256;
 
 /// Participation of this node in consensus.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,8 +31,8 @@ pub(crate) enum Part {
     },
     Removed,
     Stopped(Stop),
-    /// This restored cluster of one waits for its peers; see `restoring.rs`.
-    GivenWay {
+    /// This restored cluster of one waits for its peers.
+    Waits {
         explanation: String,
     },
 }
@@ -67,26 +47,15 @@ pub(crate) struct Seen {
     pub(crate) address: Address,
     pub(crate) heard: Option<Time>,
     pub(crate) lease_drift_ppm: Option<u32>,
-    /// Process at another address that claims this identity.
-    pub(crate) claim: Option<Claim>,
+    pub(crate) contender: Option<Contender>,
 }
 
-/// A process that is either the source of a member's consensus messages, or runs on a copy of its data.
+/// A process at another address, which is either the source of a member's consensus messages, or runs on a copy of its data.
 #[derive(Clone, Debug)]
-pub(crate) struct Claim {
+pub(crate) struct Contender {
     pub(crate) incarnation: u64,
     pub(crate) address: Address,
     pub(crate) since: Time,
-}
-
-/// Result of the check of an announcement.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Itself,
-    /// Another process with the identity is alive at this address.
-    Duplicate(Address),
-    /// Not decidable yet: a member that participates sends an announcement every [`TELL_INTERVAL`].
-    Unsure,
 }
 
 /// Addresses and incarnations of the members, and this node's own participation.
@@ -94,58 +63,28 @@ pub(crate) enum Verdict {
 pub(crate) struct Presences {
     pub(crate) incarnation: u64,
     pub(crate) part: Part,
-    /// The cluster to which this node gives way, while it hears that itself.
-    pub(crate) rival: Option<(ClusterId, Address)>,
+    /// Whether requests wait until a restored cluster has a second voter.
+    pub(crate) awaits_second_voter: bool,
     pub(crate) next_telling: Time,
-    started: Time,
-    /// The members that were silent for [`ALIVE`] at the last announcement of this node, or have ended.
-    pub(crate) misses: Vec<NodeId>,
+    /// The members that have spoken since this process started. So they have had a log.
     pub(crate) seen: BTreeMap<NodeId, Seen>,
     /// Indirectly learned addresses of identities that no local configuration lists yet.
     pub(crate) learned_addresses: BTreeMap<NodeId, Address>,
-    pub(crate) leases_said: Repeated,
-    /// The addresses at which known copies have run.
-    copies: BTreeSet<(NodeId, Address)>,
-    /// The last announcement of a known copy, with its time.
-    copy_heard: Option<(Presence, Time)>,
 }
 
 impl Presences {
-    pub(crate) fn new(
-        incarnation: u64,
-        ours: (NodeId, &Address),
-        stored: &Membership,
-        now: Time,
-    ) -> Presences {
-        let (identity, address) = ours;
-        let is_alone = is_only_voter(stored, identity);
-        let stored = stored.member(raft::NodeId(identity.0));
-        let moved = stored.is_some_and(|member| member.address != *address);
+    pub(crate) fn new(incarnation: u64, ours: &Introduction, stored: &Membership, now: Time) -> Presences {
+        let itself = stored.member(raft::NodeId(ours.identity.0));
+        let has_moved = itself.is_some_and(|member| member.address != ours.address);
+        let asks = has_moved && !is_only_voter(stored, ours.identity);
         Presences {
             incarnation,
-            part: if moved && !is_alone {
-                Part::Asks
-            } else {
-                Part::Takes
-            },
-            rival: None,
+            part: if asks { Part::Asks } else { Part::Takes },
+            awaits_second_voter: false,
             next_telling: now,
-            started: now,
-            misses: Vec::new(),
             seen: BTreeMap::new(),
             learned_addresses: BTreeMap::new(),
-            leases_said: Repeated::default(),
-            copies: BTreeSet::new(),
-            copy_heard: None,
         }
-    }
-
-    pub(crate) fn incarnation(&self) -> u64 {
-        self.incarnation
-    }
-
-    pub(crate) fn takes_part(&self) -> bool {
-        self.part == Part::Takes
     }
 
     /// Returns whether this node is permanently outside of its cluster, and thus knows neither leader nor
@@ -168,32 +107,18 @@ impl Presences {
         self.seen.get(&identity)?.heard
     }
 
-    /// Notes which of the other members this node does not hear.
-    pub(crate) fn count_misses(&mut self, now: Time, others: &[NodeId]) {
-        let is_missed = |other: &NodeId| now.since(self.last_heard(*other).unwrap_or(self.started)) >= ALIVE;
-        self.misses = others.iter().copied().filter(is_missed).collect();
-    }
-
-    pub(crate) fn next_telling(&self) -> Time {
-        self.next_telling
-    }
-
     /// Address that an identity has announced since this process started.
     pub(crate) fn address(&self, identity: NodeId) -> Option<&Address> {
         let seen = self.seen.get(&identity)?;
         match seen.incarnation {
             Some(_) => Some(&seen.address),
-            None => seen.claim.as_ref().map(|claim| &claim.address),
+            None => seen.contender.as_ref().map(|contender| &contender.address),
         }
     }
 
     /// Sends the next announcement at once, for example because new members do not know this node.
     pub(crate) fn tell_now(&mut self) {
         self.next_telling = Time(0);
-    }
-
-    pub(crate) fn learned_addresses(&self, identity: NodeId) -> Option<&Address> {
-        self.learned_addresses.get(&identity)
     }
 
     /// Stores an indirectly learned address.
@@ -205,23 +130,16 @@ impl Presences {
 
     /// Notes a consensus message of a member, whose configured address is `configured`.
     pub(crate) fn heard_from(&mut self, identity: NodeId, configured: &Address, now: Time) {
-        match self.seen.get_mut(&identity) {
-            Some(seen) => {
-                seen.heard = Some(now);
-                if seen.incarnation.is_none() && seen.address != *configured {
-                    seen.address = configured.clone();
-                }
-            }
-            None => {
-                let seen = Seen {
-                    incarnation: None,
-                    address: configured.clone(),
-                    heard: Some(now),
-                    lease_drift_ppm: None,
-                    claim: None,
-                };
-                self.seen.insert(identity, seen);
-            }
+        let seen = self.seen.entry(identity).or_insert_with(|| Seen {
+            incarnation: None,
+            address: configured.clone(),
+            heard: None,
+            lease_drift_ppm: None,
+            contender: None,
+        });
+        seen.heard = Some(now);
+        if seen.incarnation.is_none() && seen.address != *configured {
+            seen.address = configured.clone();
         }
     }
 
@@ -229,75 +147,6 @@ impl Presences {
     pub(crate) fn reset(&mut self, address: &Address) {
         for seen in self.seen.values_mut().filter(|seen| seen.address == *address) {
             seen.heard = None;
-        }
-    }
-
-    /// Checks the announcement of a member whose stored address is `stored`.
-    pub(crate) fn judge(&mut self, presence: &Presence, stored: &Address, now: Time) -> Verdict {
-        let is_copy = self
-            .copies
-            .contains(&(presence.identity, presence.address.clone()));
-        if is_copy && presence.address != *stored && !mutant("copy_forgotten_by_the_members") {
-            self.hear_copy(presence, now);
-            return Verdict::Duplicate(stored.clone());
-        }
-        let verdict = self.judge_by_life(presence, now);
-        planted!("copy_inferred_from_announcements" if verdict != Verdict::Itself => self.hear_copy(presence, now));
-        verdict
-    }
-
-    /// Notes the announcement of a known copy.
-    pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
-        if self.copies.len() < MAX_ADDRESSES {
-            self.copies.insert((presence.identity, presence.address.clone()));
-        }
-        self.warn_of_copy(presence, now);
-    }
-
-    pub(crate) fn warn_of_copy(&mut self, presence: &Presence, now: Time) {
-        self.copy_heard = Some((presence.clone(), now));
-    }
-
-    /// Ends the warning about an address at which a member is welcome now.
-    pub(crate) fn forget_copy_at(&mut self, address: &Address) {
-        self.copy_heard.take_if(|(copy, _)| copy.address == *address);
-    }
-
-    pub(crate) fn copy_warning(&self, now: Time) -> Option<Warning> {
-        let (Presence { name, address, .. }, heard) = self.copy_heard.as_ref()?;
-        (now.since(*heard) < COPY_WARNING).then(|| {
-            WarningKind::CopiedDirectory.warning(format!(
-                "the server at {address} runs on a copy of the data directory of {name}, and is suspended: stop it. \
-                 To make another cluster from a copy, run `server recover --new-cluster` on it"
-            ))
-        })
-    }
-
-    /// Checks whether an announcement comes from the process that is known to be alive, if there is one.
-    fn judge_by_life(&mut self, presence: &Presence, now: Time) -> Verdict {
-        let Some(seen) = self.seen.get_mut(&presence.identity) else {
-            return Verdict::Itself;
-        };
-        let is_other = seen.address != presence.address && seen.incarnation != Some(presence.incarnation);
-        let is_alive = seen.heard.is_some_and(|heard| now.since(heard) < ALIVE);
-        if !is_other || !is_alive {
-            return Verdict::Itself;
-        }
-        if seen.incarnation.is_some() {
-            return Verdict::Duplicate(seen.address.clone());
-        }
-        let is_same = |claim: &&Claim| claim.incarnation == presence.incarnation;
-        match seen.claim.as_ref().filter(is_same) {
-            Some(claim) if now.since(claim.since) > TELL_INTERVAL * 2 => Verdict::Itself,
-            Some(_) => Verdict::Unsure,
-            None => {
-                seen.claim = Some(Claim {
-                    incarnation: presence.incarnation,
-                    address: presence.address.clone(),
-                    since: now,
-                });
-                Verdict::Unsure
-            }
         }
     }
 
@@ -309,14 +158,19 @@ impl Presences {
         })
     }
 
-    /// Stays out of consensus while a restored node has an obstacle.
-    pub(crate) fn give_way(&mut self, explanation: String) {
-        self.part = Part::GivenWay { explanation };
-        self.tell_now();
+    /// Stays out of consensus while a restored node has an obstacle. Returns whether that one is new.
+    pub(crate) fn wait(&mut self, explanation: String) -> bool {
+        let part = Part::Waits { explanation };
+        let is_new = self.part != part;
+        if is_new {
+            self.part = part;
+            self.tell_now();
+        }
+        is_new
     }
 
     pub(crate) fn has_given_way(&self) -> bool {
-        matches!(self.part, Part::GivenWay { .. } | Part::Stopped(_))
+        matches!(self.part, Part::Waits { .. } | Part::Stopped(_))
     }
 
     pub(crate) fn stop(&self) -> Option<&Stop> {
@@ -324,11 +178,6 @@ impl Presences {
             Part::Stopped(stop) => Some(stop),
             _ => None,
         }
-    }
-
-    /// Ends that.
-    pub(crate) fn serve_again(&mut self) {
-        self.part = Part::Takes;
     }
 
     /// Explains why this node does not participate, if that is so.
@@ -356,15 +205,9 @@ impl Presences {
                  start it with the printed settings"
                     .to_owned(),
             ),
-            Part::GivenWay { explanation } | Part::Stopped(Stop { explanation, .. }) => Some(explanation.clone()),
+            Part::Waits { explanation } | Part::Stopped(Stop { explanation, .. }) => Some(explanation.clone()),
         }
     }
-}
-
-/// Returns whether no other member votes, so that nobody could confirm this node.
-pub(crate) fn is_only_voter(members: &Membership, identity: NodeId) -> bool {
-    let mut everyone = members.everyone();
-    everyone.all(|member| member.identity == identity || !member.voter)
 }
 
 /// Limit of clock drift for leader leases; `None`: they are off.

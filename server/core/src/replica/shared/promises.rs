@@ -305,7 +305,7 @@ impl Core {
                     .filter(|leader| can_ask && now >= ask_at && *leader != self.raft.id());
                 if let Some(to) = leader.and_then(|leader| self.address_of(leader)) {
                     let (identity, incarnation) =
-                        (self.config.introduction.identity, self.presences.incarnation());
+                        (self.config.introduction.identity, self.presences.incarnation);
                     out.send(
                         to,
                         NodeMessage::AskLogTime {
@@ -341,7 +341,7 @@ impl Core {
 
     /// Handles the answer of a leader.
     pub(crate) fn log_time_told(&mut self, incarnation: u64, term: Term, log_time_us: u64) {
-        if incarnation == self.presences.incarnation()
+        if incarnation == self.presences.incarnation
             && matches!(self.promises.forgotten, Forgotten::Any { .. })
         {
             self.promises.forgotten = Forgotten::Until { term, log_time_us };

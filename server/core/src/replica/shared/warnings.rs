@@ -6,8 +6,7 @@ use std::time::Duration;
 use raftkv_raft::Time;
 
 use super::core::Core;
-use super::presences::is_only_voter;
-use super::restoring::others;
+use super::members::{is_only_voter, others};
 
 /// Largest difference between the clocks of a node and its leader that gets no warning.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(10);

@@ -679,7 +679,7 @@ fn the_only_voter_goes_on_when_nobody_speaks_of_a_rival_any_more() {
     let formed = cluster.node(0).formed().expect("formed");
     let verdict = MembershipStatusReply {
         to: cluster.node(0).identity(),
-        incarnation: formed.core.presences.incarnation(),
+        incarnation: formed.core.presences.incarnation,
         cluster: formed.core.members.current().cluster,
         membership_status: MembershipStatus::Duplicate { address: address(9) },
     };
@@ -704,7 +704,7 @@ fn late_replies_do_not_undo_a_removal() {
         let formed = cluster.node(removed).formed().expect("formed");
         let reply = MembershipStatusReply {
             to: cluster.node(removed).identity(),
-            incarnation: formed.core.presences.incarnation(),
+            incarnation: formed.core.presences.incarnation,
             cluster: formed.core.members.current().cluster,
             membership_status,
         };
@@ -712,8 +712,7 @@ fn late_replies_do_not_undo_a_removal() {
         cluster.inject(removed, message);
         cluster.run_for(Duration::from_secs(6));
     }
-    let formed = cluster.node(removed).formed().expect("formed");
-    assert!(!formed.core.presences.takes_part());
+    assert!(!cluster.node(removed).mode().votes);
     assert!(cluster.node(removed).is_removed());
 }
 

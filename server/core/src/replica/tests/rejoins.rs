@@ -119,6 +119,21 @@ fn a_held_learner_stays_one_also_if_its_address_to_join_is_dead() {
 }
 
 #[test]
+fn a_replacement_does_not_succeed_for_an_earlier_one() {
+    let mut cluster = three_and(vec![joiner(4, 1)], 1212);
+    let mut next = cluster.settings(3).clone();
+    next.introduction.name = name(3);
+    cluster.reconfigure(3, next);
+    lose_disk(&mut cluster, 2);
+    wait_until_done(&mut cluster, 2);
+    let token = cluster.ask(0, replace(name(3)));
+    // The operator has started another node, whose first request is late.
+    cluster.run_for(Duration::from_millis(300));
+    cluster.start(3);
+    assert!(refusal(&cluster.wait(token)).contains("still running"));
+}
+
+#[test]
 fn an_identity_without_its_log_is_given_up() {
     let mut cluster = Cluster::ready(1202);
     let lost = cluster.follower();

@@ -77,6 +77,14 @@ impl From<NodeConfig> for ReplicaSettings {
     }
 }
 
+impl ReplicaSettings {
+    /// The addresses of `--join`, which the released field separates by commas.
+    pub(crate) fn join_addresses(&self) -> impl Iterator<Item = Address> {
+        let addresses = self.join.iter().flat_map(|at| at.0.split(','));
+        addresses.filter(|one| !one.is_empty()).map(Address::from)
+    }
+}
+
 impl Deref for ReplicaSettings {
     type Target = NodeConfig;
 

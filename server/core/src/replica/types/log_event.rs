@@ -1,9 +1,7 @@
 //! Log events for operators, and how often they are repeated.
 
-use std::time::Duration;
-
 use raftkv_protocol::{Address, NodeName};
-use raftkv_raft::{self as raft, Time};
+use raftkv_raft as raft;
 
 use crate::membership::Membership;
 use crate::replica::{SnapshotNumber, Token};
@@ -108,39 +106,4 @@ pub enum Trouble {
     NoRoom,
     /// A write to the log, or other work that the cluster needs, has not finished for a long time.
     DiskHangs,
-}
-
-/// Interval between repetitions of a log event about a condition that persists.
-pub(crate) const LOG_EVENT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Filter that lets a log event pass when it is new, and once per [`LOG_EVENT_INTERVAL`] while it stays the
-/// same.
-#[derive(Debug, Default)]
-pub(crate) struct Repeated {
-    last: Option<(LogEvent, Time)>,
-}
-
-impl Repeated {
-    /// Returns whether exactly this event was logged within the last [`LOG_EVENT_INTERVAL`].
-    pub(crate) fn has_just_said(&self, now: Time, log_event: &LogEvent) -> bool {
-        let last = self.last.as_ref();
-        last.is_some_and(|(last, at)| last == log_event && now.since(*at) < LOG_EVENT_INTERVAL)
-    }
-
-    /// Returns whether an event is due, whatever the last one was. For events about many peers, which would
-    /// alternate.
-    pub(crate) fn is_due_at_all(&mut self, now: Time, log_event: &LogEvent) -> bool {
-        let last = self.last.as_ref();
-        let is_due = last.is_none_or(|(_, at)| now.since(*at) >= LOG_EVENT_INTERVAL);
-        is_due && self.is_due(now, log_event)
-    }
-
-    /// Returns whether to log the event now.
-    pub(crate) fn is_due(&mut self, now: Time, log_event: &LogEvent) -> bool {
-        let is_due = !self.has_just_said(now, log_event);
-        if is_due {
-            self.last = Some((log_event.clone(), now));
-        }
-        is_due
-    }
 }

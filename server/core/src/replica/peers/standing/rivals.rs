@@ -1,12 +1,4 @@
-//! The decisions between clusters. A node founds one only when nobody that it can know of has one, and a cluster gives way
-//! if it learns too late of another (R102).
-//!
-//! | a new cluster waits for | until that node |
-//! |---|---|
-//! | a member in a directory that was moved aside | answers that it has no files |
-//! | a member of a cluster that a listed peer belongs to, or that lists this node | likewise |
-//! | a member that calls | answers that its cluster does not list this node, or falls silent |
-//! | a node that waits beside the files of a cluster | falls silent |
+//! A cluster gives way if it learns too late of another (R102).
 //!
 //! | a cluster gives way to | because |
 //! |---|---|
@@ -20,59 +12,36 @@ use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
-use super::statements::{List, Said, Statements, has_place};
+use super::statements::{Introduced, Said, Statements, has_place};
 use crate::membership::Membership;
-
-/// The address of a node that has a cluster or may have one, preferably of one that has said so. The listed peers must
-/// agree in any case, so they count here only for their files.
-pub(crate) fn objector<'a>(
-    ours: &Introduction,
-    statements: &'a Statements,
-    now: Time,
-) -> Option<&'a Address> {
-    let objects = |(address, said): &(&Address, &Said)| match said.cluster {
-        None => said.account.is_some() && !mutant("founded_beside_damaged_files"),
-        Some(_)
-            if said.identity == ours.identity || ours.peers.iter().any(|(_, listed)| listed == *address) =>
-        {
-            false
-        }
-        Some(_) => {
-            statements.is_awaited(address) || said.list(now).is_none_or(|list| list.has_place_of(ours))
-        }
-    };
-    let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
-    spoken.or_else(|| {
-        statements
-            .awaited()
-            .find(|address| statements.at(now, address).is_none())
-    })
-}
 
 /// What a member knows about its own cluster.
 #[derive(Debug)]
-pub(crate) struct Own<'a> {
-    pub(crate) node: &'a Introduction,
-    pub(crate) members: &'a Membership,
+pub(super) struct Records<'a> {
+    /// The restore or recovery that has created it. Directories with equal data have the same one.
+    pub(super) origin: Option<u64>,
+    /// Whether it has been allowed to serve since then.
+    pub(super) has_begun: bool,
+    pub(super) members: &'a Membership,
     /// The members of the cluster that it has succeeded.
-    pub(crate) predecessors: Vec<NodeId>,
+    pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
-    pub(crate) has_written: Option<bool>,
+    pub(super) has_written: Option<bool>,
     /// Whether this node has founded it alone, a short time ago.
-    pub(crate) is_young: bool,
+    pub(super) is_young: bool,
 }
 
 /// A cluster to which this one gives way.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Rival {
-    pub(crate) cluster: ClusterId,
+pub(super) struct Rival {
+    pub(super) cluster: ClusterId,
     /// The address of one of its nodes.
-    pub(crate) address: Address,
-    pub(crate) ground: Ground,
+    pub(super) address: Address,
+    pub(super) ground: Ground,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ground {
+pub(super) enum Ground {
     Successor,
     Majority,
     OneMember,
@@ -81,7 +50,7 @@ pub(crate) enum Ground {
 }
 
 /// Returns whether any statement could lead to a [`rival`].
-pub(crate) fn is_contested(cluster: ClusterId, statements: &Statements, now: Time) -> bool {
+pub(super) fn is_contested(cluster: ClusterId, statements: &Statements, now: Time) -> bool {
     statements.fresh(now).any(|(_, said)| {
         said.cluster.is_some_and(|theirs| theirs != cluster)
             || said
@@ -92,30 +61,35 @@ pub(crate) fn is_contested(cluster: ClusterId, statements: &Statements, now: Tim
 }
 
 /// Returns whether a list has any of these identities.
-pub(crate) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
+pub(super) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
     members.iter().any(|member| identities.contains(&member.identity))
 }
 
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
-pub(crate) fn yields(own: &Own<'_>, said: &Said, list: &List) -> bool {
+pub(super) fn yields(node: &Introduction, own: &Records<'_>, said: &Said, list: &Introduced) -> bool {
     let has_stopped = said.condition() == Some(Condition::Stopped(StopCause::GaveWay));
-    let will_stop = said.account.is_some() && list.has_place_of(own.node);
+    let will_stop = said.account.is_some() && list.has_place_of(node);
     planted!("successor_gives_way_to_the_dead" => return false);
-    own.has_written != Some(false) && has_any(&list.members, &own.predecessors) && (has_stopped || will_stop)
+    own.has_written != Some(false) && has_any(list.members(), &own.predecessors) && (has_stopped || will_stop)
 }
 
-pub(crate) fn rival(own: &Own<'_>, statements: &Statements, now: Time) -> Option<Rival> {
+pub(super) fn rival(
+    node: &Introduction,
+    own: &Records<'_>,
+    statements: &Statements,
+    now: Time,
+) -> Option<Rival> {
     let strangers = || {
         statements.fresh(now).filter_map(|(address, said)| {
             let cluster = said.cluster.filter(|cluster| *cluster != own.members.cluster)?;
-            let list = said.list(now).filter(|list| !list.is_unused)?;
+            let list = said.recent(now).filter(|list| !list.is_unused())?;
             Some((cluster, address, said, list))
         })
     };
     let claims =
-        || strangers().filter(|(.., said, list)| list.has_place_of(own.node) && !yields(own, said, list));
-    let has_majority = |cluster: ClusterId, list: &List| {
-        let voters = list.members.iter().filter(|member| member.voter);
+        || strangers().filter(|(.., said, list)| list.has_place_of(node) && !yields(node, own, said, list));
+    let has_majority = |cluster: ClusterId, list: &Introduced| {
+        let voters = list.members().iter().filter(|member| member.voter);
         let agrees = |voter: &&Member| {
             claims().any(|(of, _, said, _)| (of, said.identity) == (cluster, voter.identity))
         };
@@ -156,7 +130,7 @@ pub(crate) fn rival(own: &Own<'_>, statements: &Statements, now: Time) -> Option
 
 impl Rival {
     /// The evidence, and the choices of the operator.
-    pub(crate) fn explanation(&self, node: &Introduction) -> String {
+    pub(super) fn explanation(&self, node: &Introduction) -> String {
         let (Rival { cluster, address, .. }, name) = (self, &node.name);
         let evidence = match self.ground {
             Ground::Successor => format!(

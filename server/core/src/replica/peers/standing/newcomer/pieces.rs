@@ -3,20 +3,14 @@
 //! Those members can lack the very records without which no leader admits this node. A flushed state holds only committed
 //! entries, so the damage of the log does not matter.
 
-use std::collections::BTreeSet;
-
-use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::{FoundRows, NodeMessage, Pieces, WantedRows};
 
-use super::Bootstrapping;
+use super::Newcomer;
 use crate::replica::Output;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::mend::MendJob;
 
-/// The members for which the worker reads rows.
-pub(super) type Readers = BTreeSet<NodeId>;
-
-impl Bootstrapping {
+impl Newcomer {
     pub(super) fn pieces_asked(&mut self, request: Pieces<WantedRows>, out: &mut Outbox) {
         let is_member = self.rejoining.remains().is_some_and(|remains| {
             let mut members = remains.membership.members.iter();
@@ -31,7 +25,7 @@ impl Bootstrapping {
     }
 
     /// Sends the rows under the identity of the files, which is the one that was asked.
-    pub(crate) fn pieces_read(&mut self, read: Pieces<Option<FoundRows>>, out: &mut Outbox) {
+    pub(super) fn pieces_read(&mut self, read: Pieces<Option<FoundRows>>, out: &mut Outbox) {
         self.readers.remove(&read.from);
         let Some(remains) = self.rejoining.remains() else {
             return;

@@ -50,7 +50,7 @@ pub(crate) struct Adviser<'a> {
 
 impl<'a> Census<'a> {
     /// Counts the `outgoing` voters of a joint configuration if they are given, and otherwise those that the members name.
-    pub(crate) fn of(
+    pub(super) fn of(
         cluster: ClusterId,
         (members, outgoing): (&'a [Member], Option<&BTreeSet<NodeId>>),
         own: Adviser<'_>,

@@ -17,19 +17,17 @@
 //! **Limits.** One replacement runs at a time; one whose learner has long been silent does not run. The roster records them, so every leader knows their number.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use raftkv_protocol::internal::NodeMessage;
-use raftkv_protocol::{
-    ClusterVersion, Force, Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict,
-};
+use raftkv_protocol::{ClusterVersion, Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, ChangeError, RoleName, Term, Time};
 
-use super::Peers;
-use super::changes::{PendingChange, propose_with_roster};
-use super::follow_ups::learner;
+use super::super::LASTING;
 use crate::membership::{Initiator, Membership, Replacement, Roster};
+use crate::replica::peers::Peers;
+use crate::replica::peers::changes::propose_with_roster;
+use crate::replica::peers::follow_ups::learner;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Warning, WarningKind};
@@ -37,82 +35,36 @@ use crate::replica::{Warning, WarningKind};
 /// Maximum number of automatic replacements of one member within a day.
 const MAX_REPLACEMENTS: usize = 3;
 
-/// Time for which a request counts. A node repeats it five times a second.
-const FRESHNESS: Duration = Duration::from_secs(10);
-
-/// Time for which the old member must run again before its silent successor is removed.
-const RETURN_PATIENCE: Duration = Duration::from_secs(10);
-
-/// Time of silence after which a learner no longer holds up other replacements. It stays a member, and can return.
-const SILENCE_PATIENCE: Duration = Duration::from_secs(10);
-
-/// Maximum number of remembered nodes.
-const MAX_APPLICANTS: usize = 64;
-
-/// The nodes that ask for the place of a member.
+/// The times for which the leader of a term has seen these states.
 #[derive(Debug, Default)]
-pub(super) struct Rejoins {
-    applicants: BTreeMap<NodeId, Applicant>,
-    /// A silent learner, and the time since which the member that it replaces is running again.
-    needless: Option<(NodeId, Term, Time)>,
-    /// The silent learners of replacements, and the time since which the leader of this term has missed each.
-    silent: BTreeMap<(NodeId, Term), Time>,
+pub(super) struct Replacements(BTreeMap<(Term, Observed), Time>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Observed {
+    /// A node asks for the place of a member.
+    Request(NodeId),
+    /// This learner replaces a member, and is silent. In the end it no longer holds up other replacements, but can return.
+    Silence(NodeId),
+    /// In addition, that member runs again at the same address, as after a late mount of a volume.
+    Return(NodeId),
 }
 
-#[derive(Debug)]
-struct Applicant {
-    name: NodeName,
-    at: Time,
-    /// First request to this node as the leader of a term.
-    first: Option<(Term, Time)>,
-}
-
-impl Rejoins {
-    /// Notes a request. Returns the time since the first one to this leader; `None`: too many nodes ask.
-    fn note(&mut self, core: &Core, now: Time, theirs: &Introduction) -> Option<Duration> {
-        self.applicants
-            .retain(|_, applicant| now.since(applicant.at) < FRESHNESS);
-        let former = self.applicants.remove(&theirs.identity);
-        if self.applicants.len() >= MAX_APPLICANTS {
-            return None;
-        }
-        let term = core.raft.term();
-        let first = former.and_then(|former| former.first);
-        let (_, since) = first.filter(|(of, _)| *of == term).unwrap_or((term, now));
-        let applicant = Applicant {
-            name: theirs.name.clone(),
-            at: now,
-            first: (core.raft.role() == RoleName::Leader).then_some((term, since)),
-        };
-        self.applicants.insert(theirs.identity, applicant);
-        Some(now.since(since))
-    }
-
-    /// Follows the learners of replacements, on a leader.
-    pub(super) fn follow_learners(&mut self, core: &Core, now: Time) {
-        let learners = core.members.current().replacing.iter().map(|pair| pair.new);
-        let silent = learners.filter(|learner| !core.is_alive(now, *learner));
-        let keys = silent.map(|learner| (learner, core.raft.term()));
-        self.silent = keys
-            .map(|key| (key, self.silent.get(&key).copied().unwrap_or(now)))
-            .collect();
-    }
-
-    fn has_died(&self, core: &Core, now: Time, learner: NodeId) -> bool {
-        let since = self.silent.get(&(learner, core.raft.term()));
-        since.is_some_and(|since| now.since(*since) >= SILENCE_PATIENCE)
+impl Replacements {
+    fn has_lasted(&self, core: &Core, now: Time, observed: Observed) -> bool {
+        let since = self.0.get(&(core.raft.term(), observed));
+        since.is_some_and(|since| now.since(*since) >= LASTING)
     }
 }
 
 /// The member with the name and the address of a new node. During a replacement this is the learner.
-pub(super) fn occupant<'a>(members: &'a Membership, theirs: &Introduction) -> Option<&'a Member> {
+pub(crate) fn occupant<'a>(members: &'a Membership, theirs: &Introduction) -> Option<&'a Member> {
     let there = members.at_place(&theirs.name, &theirs.address);
     there.min_by_key(|member| members.is_replaced(member.identity))
 }
 
 /// The members after a new node has come for the place of `old`. A voter stays until its successor has caught up. A
 /// learner leaves at once, and its successor inherits its task. An earlier successor of `old` leaves too.
-pub(super) fn with_successor(current: &Membership, old: &Member, theirs: &Introduction) -> Membership {
+pub(crate) fn with_successor(current: &Membership, old: &Member, theirs: &Introduction) -> Membership {
     let has_succeeded = |new| {
         current.replacing.contains(&Replacement {
             new,
@@ -136,7 +88,7 @@ pub(super) fn with_successor(current: &Membership, old: &Member, theirs: &Introd
 }
 
 /// The roster for the change that admits a new node in place of a member.
-pub(super) fn roster_with_successor(core: &Core, now: Time, theirs: &Introduction, by: Initiator) -> Roster {
+pub(crate) fn roster_with_successor(core: &Core, now: Time, theirs: &Introduction, by: Initiator) -> Roster {
     let mut roster = core.members.roster().clone();
     if let Some(old) = occupant(core.members.current(), theirs).filter(|_| keeps_places(core)) {
         roster.note_replacement(old, theirs.identity, core.log_time_now_us(now), by);
@@ -173,7 +125,7 @@ fn is_occupied(core: &Core, now: Time, theirs: &Introduction) -> bool {
 
 /// The reason for which a replacement has to wait.
 fn obstacle(
-    rejoins: &Rejoins,
+    replacements: &Replacements,
     core: &Core,
     now: Time,
     theirs: &Introduction,
@@ -186,7 +138,9 @@ fn obstacle(
              only waits; if it is another process, give this one another name and address"
         ));
     }
-    let runs = |pair: &&Replacement| pair.new != old.identity && !rejoins.has_died(core, now, pair.new);
+    let runs = |pair: &&Replacement| {
+        pair.new != old.identity && !replacements.has_lasted(core, now, Observed::Silence(pair.new))
+    };
     let other = current.replacing.iter().find(runs);
     let other = current.member(raft::NodeId(other?.new.0))?;
     planted!("two_rejoins_at_once" => return None);
@@ -214,22 +168,30 @@ impl Peers {
         let Some(old) = occupant(current, theirs).filter(|_| may_ask).cloned() else {
             return;
         };
-        let leads = core.raft.role() == RoleName::Leader;
-        let number = core.members.latest_index().get();
-        let verdict = if current.member(raft::NodeId(theirs.identity.0)).is_some() {
-            (leads && self.has_had_a_log(core, theirs.identity)).then_some(RejoinVerdict::IdentityUsed)
-        } else {
-            let waited = self.rejoins.note(core, now, theirs).filter(|_| leads);
-            let is_reached = *answered == Some(number) || mutant("rejoin_without_proof_of_address");
-            // A new leader has not heard the live members yet.
-            let is_due = is_reached && waited >= Some(core.config.raft.election_timeout);
-            waited.map(|_| self.judge_rejoin(core, now, (theirs, &old), is_due))
-        };
-        if let Some(verdict) = verdict {
-            let to = theirs.identity;
-            let answer = RejoinMessage::Answer { to, number, verdict };
-            out.send(&old.address, NodeMessage::Rejoin(answer));
+        if core.raft.role() != RoleName::Leader {
+            return;
         }
+        let (to, number) = (theirs.identity, core.members.latest_index().get());
+        let verdict = if core.is_new(to) {
+            self.observe_replacements(core, now);
+            let first = self
+                .member
+                .replacements
+                .0
+                .entry((core.raft.term(), Observed::Request(to)));
+            // A new leader has not heard the live members yet.
+            let has_waited = now.since(*first.or_insert(now)) >= core.config.raft.election_timeout;
+            let is_reached = *answered == Some(number) || mutant("rejoin_without_proof_of_address");
+            self.judge_rejoin(core, now, (theirs, &old), is_reached && has_waited)
+        } else if self.has_had_a_log(core, to) {
+            RejoinVerdict::IdentityUsed
+        } else {
+            return;
+        };
+        out.send(
+            &old.address,
+            NodeMessage::Rejoin(RejoinMessage::Answer { to, number, verdict }),
+        );
     }
 
     /// Decides about a request, and proposes the replacement if it is due.
@@ -240,7 +202,7 @@ impl Peers {
         (theirs, old): (&Introduction, &Member),
         is_due: bool,
     ) -> RejoinVerdict {
-        if let Some(obstacle) = obstacle(&self.rejoins, core, now, theirs, old) {
+        if let Some(obstacle) = obstacle(&self.member.replacements, core, now, theirs, old) {
             return RejoinVerdict::Waits(obstacle);
         }
         if let Some(reason) = limit_reached(core, now, &theirs.name) {
@@ -249,7 +211,7 @@ impl Peers {
         if !is_due || !self.may_change(core) {
             return RejoinVerdict::Proceeds;
         }
-        if let Err(reason) = self.check_version(core, now, theirs) {
+        if let Err(reason) = self.check_version(core, theirs) {
             return RejoinVerdict::Waits(reason);
         }
         let members = with_successor(core.members.current(), old, theirs);
@@ -268,25 +230,42 @@ impl Peers {
         RejoinVerdict::Proceeds
     }
 
-    /// Removes a silent learner if the member that it replaces runs again at its address, as after a late mount of
-    /// a volume.
-    pub(super) fn drop_needless_successor(&mut self, core: &mut Core, now: Time) {
+    /// Notes the states that have begun, and forgets those that have ended.
+    fn observe_replacements(&mut self, core: &Core, now: Time) {
         let (current, term) = (core.members.current(), core.raft.term());
         let address = |identity: NodeId| current.member(raft::NodeId(identity.0)).map(|one| &one.address);
-        let is_needless = |pair: &&Replacement| {
-            address(pair.old) == address(pair.new)
-                && core.is_alive(now, pair.old)
-                && !core.is_alive(now, pair.new)
-        };
-        let former = self.rejoins.needless.take();
-        let found = current.replacing.iter().find(is_needless);
-        let Some(&Replacement { new, .. }) = found.filter(|_| keeps_places(core)) else {
-            return;
-        };
-        let former = former.filter(|(learner, of, _)| (*learner, *of) == (new, term));
-        let since = former.map_or(now, |(_, _, since)| since);
-        self.rejoins.needless = Some((new, term, since));
-        if now.since(since) >= RETURN_PATIENCE && self.may_change(core) {
+        let mut present = Vec::new();
+        for pair in current
+            .replacing
+            .iter()
+            .filter(|pair| !core.is_alive(now, pair.new))
+        {
+            let has_returned = address(pair.old) == address(pair.new) && core.is_alive(now, pair.old);
+            present.push(Observed::Silence(pair.new));
+            present.extend(has_returned.then_some(Observed::Return(pair.new)));
+        }
+        let (since, statements) = (&mut self.member.replacements.0, &self.statements);
+        since.retain(|(of, observed), _| match observed {
+            _ if *of != term => false,
+            Observed::Request(node) => statements.newcomers(now).any(|one| one.node.identity == *node),
+            observed => present.contains(observed),
+        });
+        for observed in present {
+            since.entry((term, observed)).or_insert(now);
+        }
+    }
+
+    /// Follows the learners of replacements on a leader, and removes one whose member has returned.
+    pub(crate) fn follow_replacements(&mut self, core: &mut Core, now: Time) {
+        self.observe_replacements(core, now);
+        let current = core.members.current();
+        let mut learners = current.replacing.iter().map(|pair| pair.new);
+        let needless = learners.find(|new| {
+            self.member
+                .replacements
+                .has_lasted(core, now, Observed::Return(*new))
+        });
+        if let Some(new) = needless.filter(|_| keeps_places(core) && self.may_change(core)) {
             let others = current.members.iter().filter(|member| member.identity != new);
             let next = current.towards(others.cloned().collect());
             // After a refusal the next look repeats it.
@@ -294,45 +273,27 @@ impl Peers {
         }
     }
 
-    /// Returns whether a request to replace a member has nothing to do: no new node asks for the place, and the
-    /// present one has just taken it.
-    pub(super) fn is_replaced_already(
-        &self,
-        core: &Core,
-        now: Time,
-        change: &PendingChange,
-        (name, force): (&NodeName, Force),
-    ) -> bool {
+    /// Returns whether a request to replace a member has nothing to do: no new node asks for the place, and the present one
+    /// has just taken it. The operator may be starting yet another node, so this is asked only when the wait for that ends.
+    pub(crate) fn is_replaced_already(&self, core: &Core, now: Time, name: &NodeName) -> bool {
         let successor = core.members.roster().successor(name, core.log_time_now_us(now));
-        let Some(new) =
-            successor.filter(|_| core.config.may_repair && self.candidate(core, now, name).is_none())
-        else {
-            return false;
+        let member = successor.and_then(|new| core.members.current().member(raft::NodeId(new.0)));
+        let is_there = |member: &Member| {
+            let is_starting = !member.voter && !self.has_had_a_log(core, member.identity);
+            is_starting || core.is_alive(now, member.identity)
         };
-        let Some(member) = core.members.current().member(raft::NodeId(new.0)) else {
-            return false;
-        };
-        // The operator may be starting yet another node. With force, the present one need not have stopped for that.
-        if now >= change.ticket.leader_deadline.min(change.ticket.deadline) {
-            return !member.voter || core.is_alive(now, new);
-        }
-        let progress = core.raft.progress(raft::NodeId(new.0));
-        let has_answered = progress.is_some_and(|progress| progress.last_heard > Some(change.since));
-        force == Force::No && (has_answered || new == core.config.introduction.identity)
+        core.config.may_repair && self.candidate(core, now, name).is_none() && member.is_some_and(is_there)
     }
 
     /// Warns of a node whose repair has stopped.
-    pub(in crate::replica) fn rejoin_warning(&self, core: &Core, now: Time) -> Option<Warning> {
-        let current = core.members.current();
-        let applicants = &self.rejoins.applicants;
-        let mut waiting = applicants.iter().filter(|(identity, applicant)| {
-            let is_new =
-                current.member(raft::NodeId(identity.0)).is_none() && !current.was_removed(**identity);
-            // A node that restarts while it waits asks under another identity.
-            let is_later = |other: &Applicant| other.name == applicant.name && other.at > applicant.at;
-            is_new && now.since(applicant.at) < FRESHNESS && !applicants.values().any(is_later)
+    pub(super) fn rejoin_warning(&self, core: &Core, now: Time) -> Option<Warning> {
+        let newcomers = self.statements.newcomers(now).map(|one| &one.node);
+        let mut waiting = newcomers.filter(|node| {
+            keeps_places(core)
+                && core.is_new(node.identity)
+                && occupant(core.members.current(), node).is_some()
         });
-        let reason = waiting.find_map(|(_, applicant)| limit_reached(core, now, &applicant.name))?;
+        let reason = waiting.find_map(|node| limit_reached(core, now, &node.name))?;
         Some(WarningKind::RepairStopped.warning(reason))
     }
 }

@@ -1,30 +1,21 @@
-//! A node without a log that asks for its former place; `peers/rejoins.rs` has the rules of the leader.
+//! A node without a log that asks for its former place; `member/replacement.rs` has the rules of the leader.
 //!
 //! An empty node learns from the members' introductions that it had a place. A node with damaged files knows that,
 //! and never bootstraps a cluster. It runs with a new identity beside those files, and gives them up only when a
 //! committed entry has admitted that identity.
 
-use std::time::Duration;
-
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    Address, ClusterId, FormedIn, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind,
-    RepairStep,
+    Address, ClusterId, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind, RepairStep,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
-use crate::replica::forming::rejoin::{DamagedFiles, DataLoss, Remains};
-use crate::replica::shared::standing::ALIVE;
-use crate::replica::shared::standing::advice::{Adviser, Census};
-use crate::replica::shared::standing::statements::{Statements, has_place};
+use super::super::census::{Adviser, Census};
+use super::super::loss::{DamagedFiles, DataLoss, Remains};
+use super::super::statements::Statements;
+use super::super::{ALIVE, TELL_INTERVAL};
 use crate::replica::types::restart::Restart;
-
-/// Time in which each running voter answers for the first time.
-const FIRST_ANSWERS: Duration = Duration::from_secs(3);
-
-/// Time in which a majority elects a leader, and that leader answers.
-const LEADER_PATIENCE: Duration = Duration::from_secs(5);
 
 const NO_ANSWER_YET: &str = "waiting for the leader to admit this node";
 
@@ -33,59 +24,38 @@ const EMPTY: &str = "the data directory is empty, but the cluster has a member w
 /// The search for the former place.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Rejoining {
-    /// Whether repairs are off.
-    pub(in crate::replica) is_off: bool,
+    pub(in crate::replica) may_repair: bool,
     pub(super) loss: Option<DataLoss>,
-    /// Addresses of the other members in the last list that has the name and the address of this node.
-    members: Option<(Vec<Address>, Time)>,
-    /// Whether that place belongs to another identity.
+    /// Whether a cluster has another identity at the name and the address of this node.
     had_a_place: bool,
-    /// Whether the last list has no member at this address.
+    /// Whether the last member list has nobody at this address.
     is_unlisted: bool,
-    /// The cluster that has a place for this node, and the time since which that is known.
-    listed: Option<(FormedIn, Time)>,
+    /// The time since which a cluster is known to have a place for this node.
+    listed_since: Option<Time>,
     /// The time since which a majority of its voters answers.
     majority_since: Option<Time>,
     /// The reason why no leader has answered; `None`: the node needs a command, because it has no place or the leader does
     /// not repair.
     obstacle: Option<String>,
     answer: Option<(u64, RejoinVerdict, Time)>,
-    restart: Option<Restart>,
+    pub(in crate::replica) restart: Option<Restart>,
 }
 
 impl Rejoining {
-    pub(super) fn new(may_repair: bool) -> Rejoining {
-        Rejoining {
-            is_off: !may_repair,
-            ..Rejoining::default()
-        }
-    }
-
-    /// Notes the members of a cluster.
-    pub(super) fn learn(&mut self, now: Time, cluster: &FormedIn, ours: &Introduction) {
-        let since = self.listed.take().map_or(now, |(_, since)| since);
-        if !self.is_off && has_place(&cluster.members, &ours.name, &ours.address) {
-            self.listed = Some((cluster.clone(), since));
-        }
-        let (here, others): (Vec<_>, Vec<_>) = cluster
-            .members
-            .iter()
-            .partition(|member| member.address == ours.address);
-        self.is_unlisted = here.is_empty();
-        let mut places = here.iter().filter(|member| member.name == ours.name).peekable();
-        if !self.is_off && places.peek().is_some() {
-            self.had_a_place |= places.any(|member| member.identity != ours.identity);
-            let addresses = others.iter().map(|member| member.address.clone());
-            self.members = Some((addresses.collect(), now));
-        }
-    }
-
     pub(super) fn remains(&self) -> Option<&Remains> {
         self.loss.as_ref()?.remains.as_ref()
     }
 
-    /// Finds out from the statements why no leader admits this node.
+    /// Finds out from the statements whether this node had a place, and why no leader admits it.
     pub(super) fn poll(&mut self, now: Time, ours: &Introduction, statements: &Statements) {
+        let last = statements.last_list();
+        self.is_unlisted =
+            last.is_some_and(|(list, _)| list.members().iter().all(|one| one.address != ours.address));
+        let listed = last.filter(|(list, _)| self.may_repair && list.has_place_of(ours));
+        self.listed_since = listed.map(|_| self.listed_since.unwrap_or(now));
+        self.had_a_place |= listed.iter().flat_map(|(list, _)| list.members()).any(|member| {
+            (&member.name, &member.address) == (&ours.name, &ours.address) && member.identity != ours.identity
+        });
         let remains = self.loss.as_ref().and_then(|loss| loss.remains.as_ref());
         let census = |cluster, members| {
             let last = remains
@@ -100,7 +70,7 @@ impl Rejoining {
         };
         let lack =
             |census: Census<'_>| format!("no majority can admit this node, because {}", census.advice());
-        let Some((listed, since)) = &self.listed else {
+        let Some(((_, listed), since)) = listed.zip(self.listed_since) else {
             // All that run may be damaged.
             let census =
                 remains.map(|Remains { membership, .. }| census(membership.cluster, &membership.members));
@@ -113,27 +83,39 @@ impl Rejoining {
         let census = census(listed.cluster, &listed.members);
         self.majority_since = census.has_majority().then(|| self.majority_since.unwrap_or(now));
         self.obstacle = match self.majority_since {
-            Some(since) => (now.since(since) < LEADER_PATIENCE).then(|| NO_ANSWER_YET.to_owned()),
-            None if now.since(*since) < FIRST_ANSWERS => Some(NO_ANSWER_YET.to_owned()),
+            // In this time a majority elects a leader, and that leader answers.
+            Some(since) => (now.since(since) < ALIVE).then(|| NO_ANSWER_YET.to_owned()),
+            // In this time each running voter has spoken.
+            None if now.since(since) < TELL_INTERVAL * 3 / 2 => Some(NO_ANSWER_YET.to_owned()),
             None => Some(lack(census)),
         };
     }
 
-    /// The request, and its recipients.
-    pub(super) fn request(&self, now: Time, ours: &Introduction) -> Option<(NodeMessage, &[Address])> {
-        let (members, _) = self.members.as_ref().filter(|(_, at)| now.since(*at) < ALIVE)?;
-        let request = RejoinMessage::Request {
+    /// The requests to the members of a running cluster that has a place for this node.
+    pub(super) fn requests<'a>(
+        &self,
+        now: Time,
+        ours: &Introduction,
+        statements: &'a Statements,
+    ) -> Vec<(&'a Address, NodeMessage)> {
+        let lists = statements.lists().map(|(list, _)| list);
+        let running =
+            lists.filter(|list| self.may_repair && list.has_place_of(ours) && now.since(list.at) < ALIVE);
+        let last = running.max_by_key(|list| list.at);
+        let members = last.into_iter().flat_map(|list| list.members());
+        let request = NodeMessage::Rejoin(RejoinMessage::Request {
             introduction: Box::new(ours.clone()),
             answered: self.answer.as_ref().map(|(number, ..)| *number),
-        };
-        Some((NodeMessage::Rejoin(request), members))
+        });
+        let others = members.filter(|member| member.address != ours.address);
+        others.map(|member| (&member.address, request.clone())).collect()
     }
 
     /// Handles the answer of a leader.
     pub(super) fn answered(&mut self, now: Time, message: &RejoinMessage, itself: NodeId) {
         if let RejoinMessage::Answer { to, number, verdict } = message
             && *to == itself
-            && !self.is_off
+            && self.may_repair
         {
             if !self.has_damaged_files() && *verdict == RejoinVerdict::IdentityUsed {
                 self.restart = Some(Restart::IdentityUsed);
@@ -161,10 +143,6 @@ impl Rejoining {
     /// Returns whether the member of its files was removed, and not replaced.
     pub(in crate::replica) fn is_removed(&self) -> bool {
         self.is_unlisted && !self.had_a_place && self.loss.as_ref().is_some_and(|loss| loss.was_removed)
-    }
-
-    pub(in crate::replica) fn restart(&self) -> Option<Restart> {
-        self.restart
     }
 
     fn verdict(&self, now: Time) -> Option<&RejoinVerdict> {

@@ -1,0 +1,297 @@
+//! What does a node do, given its own records and the statements of the others?
+//!
+//! A cluster begins either on empty nodes, or on nodes that were restored or recovered. Both follow the same rules (R102).
+//!
+//! **All peers answer.** A majority is not enough, because an absent peer may run the old cluster. If A and B began without
+//! C, and B lost its disk, B and C could form a second one.
+//!
+//! **One node begins.** Of the peers with equal data and lists, that is the one with the smallest name. The answer of
+//! another counts only if it names this identity, which is as young as the directory. So no delayed message counts, and the
+//! peer knows of a smaller name. Different lists elect nobody; a restored node with `--join` follows its peer.
+//!
+//! **No cluster begins beside another.** `--peers` names the first members, and remains on the command line when the
+//! cluster has long had other ones. So a node first listens, and an empty one agrees only while nobody objects:
+//!
+//! | a new cluster waits for | until that node |
+//! |---|---|
+//! | a member in a directory that was moved aside | answers that it has no files |
+//! | a member of a cluster that a listed peer belongs to, or that lists this node | likewise |
+//! | a member that calls | answers that its cluster does not list this node, or falls silent |
+//! | a node that waits beside the files of a cluster | falls silent |
+//!
+//! **Later starts do not wait.** But until a second node votes, a restored one stops serving when a peer answers from another
+//! cluster, unless that is its predecessor and stops (R110). It serves again after another answer, or after a restart.
+
+use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeName};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::{mutant, planted};
+
+use super::rivals::{Records, Rival, rival, yields};
+use super::statements::{Introduced, Said, Statements};
+use crate::replica::shared::members::others;
+
+/// What a node knows about itself.
+#[derive(Debug)]
+pub(super) struct Own<'a> {
+    pub(super) node: &'a Introduction,
+    /// Whether its flags or its former files send it to a running cluster.
+    pub(super) joins: bool,
+    /// The nodes whose answers it needs.
+    pub(super) peers: &'a [Peer],
+    pub(super) listening_until: Time,
+    /// `None`: it has no log.
+    pub(super) records: Option<Records<'a>>,
+}
+
+/// The name and the address of a node.
+pub(super) type Peer = (NodeName, Address);
+
+/// The result of [`decide`].
+#[derive(Debug)]
+pub(super) enum Standing {
+    /// This node alone writes the bootstrap entry, with these members.
+    Found(Vec<Member>),
+    /// It asks a cluster for a new place, or for its former one.
+    Join,
+    /// It takes part in its cluster. `awaits_peers`: all peers will be admitted without an operator.
+    TakePart {
+        awaits_peers: bool,
+    },
+    Wait(Obstacle),
+    GiveWay(Rival),
+}
+
+/// The reason why a node neither begins a cluster nor serves. Of several, the first in this order counts.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Obstacle {
+    /// This peer has begun with the same data, and would admit this node.
+    Began(Peer),
+    Foreign(Peer, ClusterId),
+    OtherList(Peer),
+    /// This restored peer begins the cluster, and this node is to join it.
+    Ahead(NodeName),
+    /// The node at this address has a cluster, or may have one.
+    Objector(Address),
+    Listening,
+    Missing(Vec<Peer>),
+    /// This peer is equal, and has a smaller name.
+    NotFirst(NodeName),
+}
+
+/// The explanation of [`Obstacle::Listening`].
+pub(super) const LISTENING: &str =
+    "this node has just started, and listens for a cluster that lists it; retry";
+
+/// The meaning of a peer's statement.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Answer<'a> {
+    Silent,
+    /// It has the same data and list, and has not begun.
+    Equal {
+        node: &'a Introduction,
+        names_us: bool,
+    },
+    /// It belongs to this restored cluster, or will follow it.
+    Follows,
+    /// It was started with `--join`, or belongs to the stopped predecessor. Only an operator can admit it.
+    Joins,
+    OtherList,
+    Ahead,
+    Began(ClusterId),
+    Foreign(ClusterId),
+}
+
+pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Standing {
+    if own.records.is_none() && own.joins {
+        return Standing::Join;
+    }
+    let answers = own.answers(statements, now);
+    planted!("forming_without_every_peer" => let answers = {
+        let agreed = Vec::from_iter(answers.iter().filter(|(_, answer)| matches!(answer, Answer::Equal { names_us: true, .. })).cloned());
+        let is_first = own.records.is_none() && own.peers.iter().all(|(name, _)| *name > own.node.name);
+        if is_first && agreed.len() * 2 >= answers.len() { agreed } else { answers }
+    });
+    if let Some(obstacle) = obstacle(own, &answers, statements, now) {
+        return Standing::Wait(obstacle);
+    }
+    if let Some(records) = &own.records {
+        let awaits_peers =
+            !answers.is_empty() && !answers.iter().any(|(_, one)| matches!(one, Answer::Joins));
+        return rival(own.node, records, statements, now)
+            .map_or(Standing::TakePart { awaits_peers }, Standing::GiveWay);
+    }
+    let founders = answers.iter().filter_map(|(_, answer)| answer.equal());
+    let mut members = Vec::from_iter(founders.chain([own.node]).map(|node| member(node, true)));
+    // Two nodes on copies of one data directory do not count as two.
+    let count = members.len();
+    members.sort_by_key(|member| member.identity);
+    members.dedup_by_key(|member| member.identity);
+    match members.len() == count {
+        true => Standing::Found(members),
+        false => Standing::Wait(Obstacle::NotFirst(own.node.name.clone())),
+    }
+}
+
+/// The first of the obstacles in their order.
+fn obstacle(own: &Own<'_>, answers: &[(Peer, Answer<'_>)], said: &Statements, now: Time) -> Option<Obstacle> {
+    let (is_empty, has_begun) = (own.records.is_none(), own.has_begun());
+    let (mut obstacles, mut missing) = (Vec::new(), Vec::new());
+    for (peer, answer) in answers.iter().cloned() {
+        match answer {
+            Answer::Began(_) if !has_begun => obstacles.push(Obstacle::Began(peer)),
+            Answer::Began(other) | Answer::Foreign(other) => obstacles.push(Obstacle::Foreign(peer, other)),
+            _ if has_begun => {}
+            Answer::OtherList => obstacles.push(Obstacle::OtherList(peer)),
+            Answer::Ahead => obstacles.push(Obstacle::Ahead(peer.0)),
+            Answer::Silent | Answer::Equal { names_us: false, .. } => missing.push(peer),
+            Answer::Joins if is_empty => missing.push(peer),
+            Answer::Equal { .. } if peer.0 < own.node.name => obstacles.push(Obstacle::NotFirst(peer.0)),
+            Answer::Equal { .. } | Answer::Follows | Answer::Joins => {}
+        }
+    }
+    obstacles.extend((!missing.is_empty()).then_some(Obstacle::Missing(missing)));
+    obstacles.extend(match is_empty {
+        true => own.objection(said, now),
+        false => (now < own.listening_until && !has_begun).then_some(Obstacle::Listening),
+    });
+    obstacles.into_iter().min()
+}
+
+impl<'a> Answer<'a> {
+    pub(super) fn equal(self) -> Option<&'a Introduction> {
+        match self {
+            Answer::Equal { node, .. } => Some(node),
+            _ => None,
+        }
+    }
+}
+
+impl Own<'_> {
+    fn has_begun(&self) -> bool {
+        self.records.as_ref().is_some_and(|records| records.has_begun)
+    }
+
+    /// Each peer, under the name that it gives itself if `--peers` lacks it.
+    pub(super) fn answers<'a>(&self, statements: &'a Statements, now: Time) -> Vec<(Peer, Answer<'a>)> {
+        let answer_of = |(name, address): &Peer| {
+            // A cluster that has begun keeps an obstacle until the next answer.
+            let said = match self.has_begun() {
+                true => statements.last_at(address),
+                false => statements
+                    .at(now, address)
+                    .filter(|said| said.recent(now).is_some()),
+            };
+            let answer = match said.filter(|said| said.identity != self.node.identity) {
+                Some(said) => self.answer(said),
+                None if statements.newcomers(now).any(|other| {
+                    self.records.is_none() && other.node.name == *name && !other.asks_to_join
+                }) =>
+                {
+                    Answer::OtherList
+                }
+                None => Answer::Silent,
+            };
+            let given = said.filter(|_| !is_listed(self.node, address));
+            (
+                (given.map_or(name, |said| &said.name).clone(), address.clone()),
+                answer,
+            )
+        };
+        self.peers.iter().map(answer_of).collect()
+    }
+
+    pub(super) fn answer<'a>(&self, said: &'a Said) -> Answer<'a> {
+        let Some(introduced) = &said.introduced else {
+            return Answer::Silent;
+        };
+        let (ours, theirs) = (self.node, &introduced.node);
+        let equal = |named: &[_]| Answer::Equal {
+            node: theirs,
+            names_us: named.contains(&ours.identity),
+        };
+        let has_our_entries = theirs.peers.iter().all(|peer| ours.peers.contains(peer));
+        match (said.cluster, &self.records) {
+            (None, Some(_)) if lists_agree(ours, theirs) => Answer::Follows,
+            (None, None) if lists_agree(ours, theirs) && has_our_entries => equal(&theirs.heard),
+            (None, _) if !is_listed(ours, &theirs.address) => Answer::Joins,
+            (None, _) if introduced.asks_to_join && others(theirs).next().is_none() => Answer::Joins,
+            (None, _) => Answer::OtherList,
+            (Some(_), None) if introduced.is_unused() => Answer::Ahead,
+            (Some(cluster), None) => Answer::Foreign(cluster),
+            (Some(cluster), Some(records)) if cluster == records.members.cluster => Answer::Follows,
+            (Some(_), Some(records)) if yields(ours, records, said, introduced) => Answer::Joins,
+            (Some(cluster), Some(records)) => match &introduced.restore {
+                Some(restore) if Some(restore.origin) == records.origin => match restore.has_begun {
+                    false if lists_agree(ours, theirs) => equal(&restore.waiting),
+                    false if lists(theirs, ours) && !lists(ours, theirs) => Answer::Follows,
+                    false if self.joins => Answer::Ahead,
+                    false => Answer::OtherList,
+                    true if self.would_be_admitted(introduced) => Answer::Began(cluster),
+                    true => Answer::Foreign(cluster),
+                },
+                Some(_) | None => Answer::Foreign(cluster),
+            },
+        }
+    }
+
+    fn would_be_admitted(&self, by: &Introduced) -> bool {
+        let has_our_name = by.members().iter().any(|member| member.name == self.node.name);
+        (self.joins || lists(&by.node, self.node)) && !has_our_name
+    }
+
+    /// The reason why an empty node agrees to no cluster. The listed peers must agree in any case, so they count here only for
+    /// their files. A node that has spoken is preferred to a silent one.
+    pub(super) fn objection(&self, statements: &Statements, now: Time) -> Option<Obstacle> {
+        planted!("founded_beside_known_members" => return None);
+        let objects = |(address, said): &(&Address, &Said)| match said.cluster {
+            None => said.account.is_some() && !mutant("founded_beside_damaged_files"),
+            Some(_) if said.identity == self.node.identity || is_listed(self.node, address) => false,
+            Some(_) => {
+                statements.is_awaited(address)
+                    || said.recent(now).is_none_or(|list| list.has_place_of(self.node))
+            }
+        };
+        let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
+        let silent = || {
+            statements
+                .awaited()
+                .find(|address| statements.at(now, address).is_none())
+        };
+        let objector = spoken.or_else(silent).cloned().map(Obstacle::Objector);
+        objector.or((now < self.listening_until).then_some(Obstacle::Listening))
+    }
+}
+
+/// The entry of a node in a member list.
+pub(crate) fn member(node: &Introduction, voter: bool) -> Member {
+    Member {
+        name: node.name.clone(),
+        identity: node.identity,
+        address: node.address.clone(),
+        http: node.http.clone(),
+        voter,
+    }
+}
+
+/// Returns whether `--peers` of a node has this address.
+pub(super) fn is_listed(node: &Introduction, address: &Address) -> bool {
+    node.peers.iter().any(|(_, listed)| listed == address)
+}
+
+/// Returns whether `--peers` of a node has the other one.
+pub(super) fn lists(node: &Introduction, other: &Introduction) -> bool {
+    others(node).any(|(name, address)| *name == other.name && *address == other.address)
+}
+
+fn lists_agree(ours: &Introduction, theirs: &Introduction) -> bool {
+    let is_shared = |peer: &Peer| peer.0 == theirs.name || theirs.peers.contains(peer);
+    lists(ours, theirs)
+        && lists(theirs, ours)
+        && others(ours).count() == others(theirs).count()
+        && others(ours).all(is_shared)
+}
+
+/// The names and addresses of peers, for a message.
+pub(super) fn enumerate(peers: &[Peer]) -> String {
+    Vec::from_iter(peers.iter().map(|(name, address)| format!("{name} ({address})"))).join(", ")
+}

@@ -1,0 +1,228 @@
+//! What a member says about itself, and what it knows about its own cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Residence, Statement, StopCause};
+use raftkv_protocol::{Address, FormedIn, Introduction, NodeId, Presence};
+use raftkv_raft::{self as raft, Index, Time};
+
+use super::super::census::{Adviser, Census};
+use super::super::decision::Own;
+use super::super::rivals::{Ground, Records};
+use crate::membership::Membership;
+use crate::replica::peers::Peers;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::members::is_only_voter;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::presences::{MAX_ADDRESSES, Part, lease_drift_ppm};
+use crate::replica::{Origin, Warning, WarningKind};
+
+/// Age in log time up to which a cluster that one node has founded gives way to a single member.
+const YOUNG: Duration = Duration::from_secs(3600);
+
+impl Core {
+    /// The announcement of this node's address and incarnation.
+    pub(crate) fn presence(&self) -> Presence {
+        let ours = &self.config.introduction;
+        Presence {
+            cluster: self.members.current().cluster,
+            identity: ours.identity,
+            name: ours.name.clone(),
+            address: ours.address.clone(),
+            http: ours.http.clone(),
+            incarnation: self.presences.incarnation,
+            lease_drift_ppm: lease_drift_ppm(self.config.raft.leader_leases),
+        }
+    }
+
+    /// The address of a member in the configuration as of an entry.
+    pub(super) fn residence(&self, member: NodeId, as_of: Index) -> Option<Residence> {
+        let (index, members) = self.members.latest_as_of(as_of);
+        let (index, address) = (
+            index.get(),
+            members.member(raft::NodeId(member.0))?.address.clone(),
+        );
+        Some(Residence { index, address })
+    }
+
+    pub(super) fn first_members(&self) -> Option<Membership> {
+        Membership::decode(&self.members.bootstrap_payload()?).ok()
+    }
+
+    /// A recovery or a restore lists the members of the former cluster as removed, last, in its bootstrap entry.
+    fn predecessors(&self) -> Vec<NodeId> {
+        let removed = self.first_members().into_iter().flat_map(|first| first.removed);
+        removed
+            .rev()
+            .take(MAX_ADDRESSES)
+            .map(|member| member.identity)
+            .collect()
+    }
+}
+
+impl Peers {
+    /// Sends the announcement of this node.
+    pub(super) fn announce(&self, core: &Core, to: &Address, out: &mut Outbox) {
+        self.state(core, to, Occasion::Announces(core.presence()), out);
+    }
+
+    /// Sends an introduction of this node. A restored node adds its origin and its progress.
+    pub(super) fn introduce(&self, core: &Core, now: Time, to: &Address, out: &mut Outbox) {
+        let (Membership { cluster, members, .. }, ours) = (core.members.current(), &core.config.introduction);
+        // A node that is out of its cluster claims no other node for it.
+        let claimed = members
+            .iter()
+            .filter(|member| !core.presences.is_out() || member.identity == ours.identity);
+        let (cluster, members) = (*cluster, claimed.cloned().collect());
+        // No other node must give up its copy for a cluster that has given way.
+        let may_be_joined = !matches!(core.presences.part, Part::Removed | Part::Stopped(_));
+        let occasion = Occasion::Introduces {
+            introduction: Introduction {
+                formed: Some(FormedIn { cluster, members }),
+                ..ours.clone()
+            },
+            restore: self.restore_report(core, now).filter(|_| may_be_joined),
+            predecessors: core.predecessors(),
+        };
+        self.state(core, to, occasion, out);
+    }
+
+    fn state(&self, core: &Core, to: &Address, occasion: Occasion, out: &mut Outbox) {
+        let pair = |id: raft::EntryId| (id.term.0, id.index.get());
+        // Members pass on only what they hear themselves, so a verdict cannot outlive its evidence by going in a circle.
+        let rival = self
+            .member
+            .rival
+            .as_ref()
+            .filter(|rival| rival.ground != Ground::Fellow);
+        let account = Account {
+            cluster: core.members.current().cluster,
+            last: pair(core.raft.last()),
+            condition: match &core.presences.part {
+                Part::Stopped(stop) => Condition::Stopped(stop.cause),
+                _ if core.mode().votes => Condition::Votes,
+                _ => Condition::Suspended,
+            },
+            residence: core.residence(core.config.introduction.identity, core.raft.last().index),
+            term_start: core.raft.term_start().map(pair),
+            has_written: self.has_written(core) == Some(true),
+            first_revision: self.member.restoring.first_revision(),
+            rival: rival.map(|rival| (rival.cluster, rival.address.clone())),
+            misses: self.member.misses.clone(),
+        };
+        out.send(
+            to,
+            NodeMessage::Statement(Box::new(Statement { occasion, account })),
+        );
+    }
+
+    /// Returns whether the cluster has accepted a write since its recovery or restore; `None`: this node may lack it.
+    fn has_written(&self, core: &Core) -> Option<bool> {
+        if self.member.restoring.is_unused() {
+            return Some(false);
+        }
+        let (members, itself) = (core.members.current(), core.config.introduction.identity);
+        let accounts = || self.statements.accounts_of(members.cluster);
+        let told = || accounts().find_map(|account| account.first_revision);
+        let first = self.member.restoring.first_revision().or_else(told);
+        let first = first.map(|first| self.member.restoring.past_expiries(first));
+        // A cluster that has outlived its first node is in use.
+        let Some(first) = first.filter(|first| core.store.revision() <= *first) else {
+            return Some(true);
+        };
+        if accounts().any(|account| account.first_revision.is_some() && account.has_written) {
+            return Some(true);
+        }
+        let is_current = core.store.revision() == first
+            && core.applied() == core.raft.last().index
+            && (core.raft.leader().is_some() || is_only_voter(members, itself));
+        is_current.then_some(false)
+    }
+
+    /// The facts on which the decision about this node depends.
+    pub(super) fn own<'a>(&'a self, core: &'a Core, now: Time) -> Own<'a> {
+        let restoring = &self.member.restoring;
+        let has_founded_alone = core.first_members().is_some_and(|first| {
+            first.removed.is_empty() && first.members.len() == 1 && first.member(core.raft.id()).is_some()
+        });
+        // A node that has stopped only follows its rival.
+        let is_stopped = core.presences.stop().is_some();
+        Own {
+            node: &core.config.introduction,
+            joins: core.config.join.is_some(),
+            peers: if is_stopped { &[] } else { &restoring.peers },
+            listening_until: restoring.listening_until,
+            records: Some(Records {
+                origin: restoring.origin.map(Origin::id),
+                has_begun: is_stopped || !restoring.is_unused(),
+                members: core.members.current(),
+                predecessors: core.predecessors(),
+                has_written: self.has_written(core),
+                is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,
+            }),
+        }
+    }
+
+    /// Returns whether a member and a majority of these voters hear each other, as far as their accounts say.
+    pub(crate) fn reaches_a_majority(
+        &self,
+        core: &Core,
+        now: Time,
+        node: raft::NodeId,
+        voters: &BTreeSet<raft::NodeId>,
+    ) -> bool {
+        let misses = |one: raft::NodeId, other: raft::NodeId| {
+            let said = core
+                .address_of(one)
+                .and_then(|address| self.statements.at(now, address));
+            let misses = match one == core.raft.id() {
+                true => Some(&self.member.misses),
+                false => said.and_then(|said| Some(&said.account.as_ref()?.misses)),
+            };
+            misses.is_some_and(|misses| misses.contains(&NodeId(other.0)))
+        };
+        let reached = voters
+            .iter()
+            .filter(|voter| !misses(node, **voter) && !misses(**voter, node));
+        reached.count() > voters.len() / 2
+    }
+
+    /// Counts the voters. A joint configuration needs two majorities, so it counts those for which one is missing.
+    pub(crate) fn census<'a>(&self, core: &'a Core, now: Time) -> Census<'a> {
+        let (members, last) = (core.members.current(), core.raft.last());
+        let own = Adviser {
+            address: &core.config.introduction.address,
+            last: Some((last.term.0, last.index.get())),
+            has_log: true,
+        };
+        let of = |voters| {
+            Census::of(
+                members.cluster,
+                (&members.members, voters),
+                own,
+                &self.statements,
+                now,
+            )
+        };
+        Some(of(None))
+            .filter(|incoming| !incoming.has_majority())
+            .unwrap_or_else(|| of(members.outgoing.as_ref()))
+    }
+
+    /// Warns of a node that has writes which the cluster has lost.
+    pub(super) fn lost_writes_warning(&self, core: &Core, now: Time) -> Option<Warning> {
+        let (cluster, stopped) = (core.members.current().cluster, StopCause::OtherHistory);
+        let mut others = self.statements.fresh(now).map(|(_, said)| said);
+        let other = others.find(|said| {
+            said.cluster == Some(cluster) && said.condition() == Some(Condition::Stopped(stopped))
+        });
+        let own = core.presences.stop().filter(|stop| stop.cause == stopped);
+        let name = other
+            .map(|said| &said.name)
+            .or(own.map(|_| &core.config.introduction.name))?;
+        Some(WarningKind::LostWrites.warning(format!(
+            "the cluster has lost acknowledged writes, which {name} still has: keep its data directory, and follow its status"
+        )))
+    }
+}

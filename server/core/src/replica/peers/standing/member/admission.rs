@@ -1,0 +1,241 @@
+//! Admission of newcomers to a running cluster.
+//!
+//! ```text
+//! newcomer ──JoinRequest──► member ──relayed──► leader    counts for 5 s
+//! operator ──member add NAME──────────────────► leader    proposes to add the node as a learner
+//! newcomer ──JoinRequest──► leader ──Admit──► newcomer    once that is committed; the node creates its log
+//! ```
+//! A node with a reservation for its address needs no operator.
+
+use raftkv_protocol::{
+    Address, Admission, Bootstrap, Introduction, JoinRequest, JoinRequestPath, MembershipMessage,
+    MembershipStatus, MembershipStatusReply, NodeId, NodeName, PeerMessage, VersionMessage,
+};
+use raftkv_raft::simulation::mark;
+use raftkv_raft::{self as raft, RoleName, Time};
+
+use super::super::decision::lists;
+use super::super::{REPEAT_INTERVAL, send, send_version};
+use crate::replica::peers::Peers;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::members::may_grow;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::presences::Part;
+
+impl Core {
+    fn is_member(&self, identity: NodeId) -> bool {
+        self.members.current().member(raft::NodeId(identity.0)).is_some()
+    }
+
+    /// Returns whether an identity has been neither admitted nor removed. Each is admitted only once (R63).
+    pub(super) fn is_new(&self, identity: NodeId) -> bool {
+        !self.is_member(identity) && !self.members.current().was_removed(identity)
+    }
+
+    /// Notifies a node that its identity was removed, which applies to every incarnation.
+    pub(crate) fn tell_removed(&self, identity: NodeId, at: &Address, out: &mut Outbox) {
+        self.tell_status((identity, 0), MembershipStatus::Removed, at, out);
+    }
+
+    /// Tells one incarnation of a node whether it is welcome.
+    pub(super) fn tell_status(
+        &self,
+        node: (NodeId, u64),
+        status: MembershipStatus,
+        at: &Address,
+        out: &mut Outbox,
+    ) {
+        let reply = MembershipMessage::MembershipStatus(MembershipStatusReply {
+            to: node.0,
+            incarnation: node.1,
+            cluster: self.members.current().cluster,
+            membership_status: status,
+        });
+        send(at, PeerMessage::Membership(reply), out);
+    }
+
+    /// The message with which a founder creates its log; `None`: this node does not know the bootstrap entry.
+    fn bootstrap_for(&self, to: NodeId) -> Option<PeerMessage> {
+        let (cluster, configuration) = (
+            self.members.current().cluster,
+            self.members.bootstrap_payload()?.to_vec(),
+        );
+        Some(PeerMessage::Bootstrap(Bootstrap {
+            to,
+            cluster,
+            configuration,
+        }))
+    }
+
+    /// Likewise for a node that was admitted later.
+    fn admission_for(&self, to: NodeId) -> Option<PeerMessage> {
+        Some(PeerMessage::Membership(MembershipMessage::Admit(Admission {
+            to,
+            cluster: self.members.current().cluster,
+            bootstrap: self.members.bootstrap_payload()?.to_vec(),
+            configuration: self.members.current_payload().to_vec(),
+        })))
+    }
+
+    /// Sends the bootstrap entry to the other founders, now that it is durable here.
+    pub(crate) fn send_bootstrap(&self, out: &mut Outbox) {
+        let members = self.members.current().members.iter();
+        for member in members.filter(|member| member.identity != self.config.introduction.identity) {
+            if let Some(message) = self.bootstrap_for(member.identity) {
+                send(&member.address, message, out);
+            }
+        }
+    }
+
+    /// Committed learners that have never answered this leader.
+    fn silent_learners(&self) -> Vec<(NodeId, Address)> {
+        if self.raft.role() != RoleName::Leader || self.raft.configuration().learners.is_empty() {
+            return Vec::new();
+        }
+        let is_silent = |identity: NodeId| {
+            let progress = self.raft.progress(raft::NodeId(identity.0));
+            progress.is_some_and(|progress| progress.last_heard.is_none() && progress.matched.is_none())
+        };
+        let committed = self.members.as_of(self.raft.commit()).members.iter();
+        let silent = committed.filter(|member| !member.voter && is_silent(member.identity));
+        silent
+            .map(|member| (member.identity, member.address.clone()))
+            .collect()
+    }
+}
+
+impl Peers {
+    /// The new node that has spoken last under this name.
+    pub(crate) fn candidate(&self, core: &Core, now: Time, name: &NodeName) -> Option<&Introduction> {
+        let newcomers = self.statements.newcomers(now);
+        let named = newcomers.filter(|one| one.node.name == *name && core.is_new(one.node.identity));
+        named.max_by_key(|one| one.at).map(|one| &one.node)
+    }
+
+    /// Handles the introduction of a node without a log.
+    pub(super) fn meet_newcomer(&mut self, core: &Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
+        let is_wanted = !core.is_member(theirs.identity) && self.is_wanted_peer(core, theirs);
+        if is_wanted && self.check_version(core, theirs).is_ok() {
+            // The node is notified when it is admitted; an earlier answer would only alarm its operator.
+            return self.grow_by(core, theirs);
+        }
+        match self.way_in(core, theirs.identity) {
+            Some(message) => send(&theirs.address, message, out),
+            None => self.introduce(core, now, &theirs.address, out),
+        }
+    }
+
+    pub(crate) fn join_requested(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        request: &JoinRequest,
+        out: &mut Outbox,
+    ) {
+        let theirs = &request.introduction;
+        if theirs.identity == core.config.introduction.identity || theirs.formed.is_some() {
+            return;
+        }
+        self.decide_part(core, now, out);
+        if core.members.current().was_removed(theirs.identity) {
+            mark("removed identity knocked");
+            return core.tell_removed(theirs.identity, &theirs.address, out);
+        }
+        let is_reserved = core.members.roster().reservation_at(&theirs.address).is_some();
+        if !core.is_member(theirs.identity) && (is_reserved || self.is_wanted_peer(core, theirs)) {
+            self.grow_by(core, theirs);
+        }
+        match self.way_in(core, theirs.identity) {
+            Some(message) => send(&theirs.address, message, out),
+            None if request.way == JoinRequestPath::Direct => {
+                self.introduce(core, now, &theirs.address, out);
+                self.relay(core, theirs, out);
+            }
+            None => {}
+        }
+    }
+
+    /// Relays a join request to the leader.
+    fn relay(&self, core: &Core, theirs: &Introduction, out: &mut Outbox) {
+        if let Some(to) = core
+            .leader_address()
+            .filter(|_| core.raft.role() != RoleName::Leader)
+        {
+            let (identity, highest) = (theirs.identity, self.statements.highest_version(theirs.identity));
+            send_version(to, VersionMessage::NewNode { identity, highest }, out);
+            let (introduction, way) = (theirs.clone(), JoinRequestPath::Relayed);
+            let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
+            send(to, PeerMessage::Membership(request), out);
+        }
+    }
+
+    /// The bootstrap entry or the admission for a member without a log. Any other newcomer gets this node's introduction,
+    /// from which it derives the command that admits it.
+    fn way_in(&self, core: &Core, identity: NodeId) -> Option<PeerMessage> {
+        let node = raft::NodeId(identity.0);
+        core.members.current().member(node)?;
+        if self.has_had_a_log(core, identity) {
+            // It has lost its votes and acknowledgements with that log, so it must not return under this identity (R44).
+            mark("member came back without its log");
+            return None;
+        }
+        if core
+            .first_members()
+            .is_some_and(|first| first.member(node).is_some())
+        {
+            return core.bootstrap_for(identity);
+        }
+        // Only the leader knows whether the node has acknowledged entries before. An uncommitted configuration may be rolled
+        // back, and must not create a log.
+        core.members.as_of(core.raft.commit()).member(node)?;
+        core.admission_for(identity)
+            .filter(|_| core.raft.role() == RoleName::Leader)
+    }
+
+    /// Returns whether a member is known to have had a log.
+    pub(super) fn has_had_a_log(&self, core: &Core, member: NodeId) -> bool {
+        core.presences.seen.contains_key(&member) || self.holds_the_log(core, member)
+    }
+
+    /// Returns whether to admit a new node automatically: this node bootstrapped alone and was restarted with
+    /// `--peers`, and both nodes list each other. Or both were restored from one backup.
+    pub(crate) fn is_wanted_peer(&self, core: &Core, theirs: &Introduction) -> bool {
+        let (ours, peer) = (
+            &core.config.introduction,
+            (theirs.name.clone(), theirs.address.clone()),
+        );
+        may_grow(core.members.bootstrap_payload().as_ref())
+            && !matches!(core.presences.part, Part::Waits { .. })
+            && (self.member.restoring.copies.contains(&peer) || (lists(ours, theirs) && lists(theirs, ours)))
+    }
+
+    /// Admits a new node without an operator, if this node leads.
+    fn grow_by(&mut self, core: &Core, theirs: &Introduction) {
+        if core.raft.role() == RoleName::Leader {
+            self.changes.grow_by(theirs);
+        }
+    }
+
+    /// Contacts the addresses that operators named, and repeats the admission of learners that have not answered yet.
+    pub(super) fn call_candidates(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        if now < self.next_admission(core) {
+            return;
+        }
+        self.member.next_admission = now.after(REPEAT_INTERVAL);
+        for to in self.changes.addresses_to_call() {
+            self.introduce(core, now, &to, out);
+        }
+        for (identity, to) in core.silent_learners() {
+            if let Some(message) = core.admission_for(identity) {
+                send(&to, message, out);
+            }
+        }
+    }
+
+    pub(super) fn next_admission(&self, core: &Core) -> Time {
+        match self.changes.addresses_to_call().is_empty() && core.silent_learners().is_empty() {
+            true => Time::NEVER,
+            false => self.member.next_admission,
+        }
+    }
+}

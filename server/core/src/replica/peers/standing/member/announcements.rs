@@ -1,0 +1,386 @@
+//! Which process has the identity of a member? Members announce their addresses and incarnations to each other. So an address
+//! may change while the identity stays, a removed node learns of its removal, and copies of a data directory are detected.
+//!
+//! ```text
+//! start ──(the stored address is this node's)──► participates ──(Duplicate, Removed)──► suspended
+//!   └─────(another address is stored)──────────► asks ──(Welcome)──► participates
+//!                                                  └────(Original)─► suspended until it stops
+//! ```
+//! A node that asks or is suspended neither sends nor accepts consensus messages: it does not vote or
+//! acknowledge entries. Of two processes with one identity, one that has missed a move loses. If no record tells them apart, the
+//! one that is known to be alive wins; the later one waits until nobody has heard of the other for [`ALIVE`].
+//!
+//! Silence proves a move only if the two have never run side by side. So a suspended node also calls the address of the
+//! other process. An answer that names its incarnation proves that it is a *known copy*; announcements prove nothing,
+//! because they can be late. A known copy stays suspended, and tells the members. They remember its address, so that a
+//! restart of the copy does not help it.
+
+use std::collections::BTreeSet;
+
+use raftkv_protocol::internal::{Condition, NodeMessage, Residence, StopCause};
+use raftkv_protocol::{Address, MembershipStatus, MembershipStatusReply, PeerMessage, Presence};
+use raftkv_raft::simulation::{mark, mutant, planted};
+use raftkv_raft::{self as raft, Time};
+
+use super::super::{ALIVE, ASK_INTERVAL, TELL_INTERVAL, WARNING, send};
+use crate::replica::peers::Peers;
+use crate::replica::shared::core::Core;
+use crate::replica::shared::members::is_only_voter;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::presences::{Contender, MAX_ADDRESSES, Part, Seen, lease_drift_ppm};
+use crate::replica::{LogEvent, Warning, WarningKind};
+
+/// What a process with the identity of a member is.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Itself,
+    /// It has missed the committed move to this address.
+    Outdated(Address),
+    /// The member is, or may be, at this address.
+    Duplicate(Address),
+    /// Consensus messages arrive, and their source has not announced itself yet.
+    Unsure,
+}
+
+impl Peers {
+    /// Announces this node's address and incarnation to all other members.
+    pub(super) fn tell_presence(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        if now < core.presences.next_telling {
+            return;
+        }
+        let interval = if core.mode().votes {
+            TELL_INTERVAL
+        } else {
+            ASK_INTERVAL
+        };
+        core.presences.next_telling = now.after(interval);
+        let ours = &core.config.introduction;
+        let members = core.members.current().everyone().map(|member| member.identity);
+        let mut others = BTreeSet::from_iter(members.filter(|member| *member != ours.identity));
+        let heard = |other| core.presences.last_heard(other).unwrap_or(core.started_at);
+        let is_missed = |other: &_| now.since(heard(*other)) >= ALIVE;
+        self.member.misses = others.iter().copied().filter(is_missed).collect();
+        let other_process = match &core.presences.part {
+            Part::Asks => core.members.address(core.raft.id()),
+            Part::Duplicate { address, .. } => Some(address),
+            Part::Copy { original } => return report_copy(core, original, out),
+            _ => None,
+        };
+        if let Some(to) = other_process.filter(|to| **to != ours.address) {
+            // If this node is a copy, its original answers there.
+            self.announce(core, to, out);
+        }
+        self.report_urls(core, out);
+        // Members that moved at the same time as this node may be at the addresses in the flags.
+        for to in &self.member.unlisted_peers {
+            self.announce(core, to, out);
+        }
+        let room = self.room_report(core);
+        others.extend(core.presences.learned_addresses.keys());
+        for other in others.into_iter().filter(|other| *other != ours.identity) {
+            // A member whose known address is this node's own may be at the stored one, which was called above.
+            let to = core.address_of(raft::NodeId(other.0));
+            if let Some(to) = to.filter(|to| **to != ours.address) {
+                self.announce(core, to, out);
+                send(to, PeerMessage::Membership(room.clone()), out);
+            }
+        }
+    }
+
+    /// Participates again if no other process was reported for [`ALIVE`] and there is no other voter that
+    /// could confirm this node.
+    pub(crate) fn end_silent_accusation(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        let Part::Duplicate { since, .. } = core.presences.part else {
+            return;
+        };
+        let is_alone = is_only_voter(core.members.current(), core.config.introduction.identity);
+        if is_alone && now.since(since) >= ALIVE {
+            mark("the only voter takes part again, nobody spoke of a rival");
+            core.presences.part = Part::Takes;
+            out.log_event(LogEvent::TakesPart);
+        }
+    }
+
+    /// Handles the announcement of a member.
+    pub(crate) fn presence_received(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        presence: &Presence,
+        out: &mut Outbox,
+    ) {
+        let (identity, address) = (presence.identity, &presence.address);
+        let (members, ours) = (core.members.current(), &core.config.introduction);
+        if core.presences.is_removed() {
+            return mark("a removed node judges nobody");
+        } else if presence.cluster != members.cluster {
+            mark("called by a member of another cluster");
+            return self.exchange_lists(core, now, address, out);
+        } else if core.presences.stop().is_some() {
+            return;
+        }
+        let said = self.statements.at(now, address).expect("it has been heard");
+        let (condition, residence) = (said.condition(), said.residence());
+        let term_start = said.account.as_ref().and_then(|account| account.term_start);
+        if identity == ours.identity {
+            let own = core.residence(identity, core.raft.last().index);
+            let is_outdated = has_missed(&ours.address, own.as_ref(), residence);
+            if *address != ours.address && core.mode().votes && !is_outdated {
+                mark("our own identity spoke to us from another process");
+                let (address, copy) = (ours.address.clone(), presence.incarnation);
+                out.send(&presence.address, NodeMessage::Original { address, copy });
+            }
+            return;
+        }
+        let Some(stored) = members.member(raft::NodeId(identity.0)) else {
+            return match core.members.as_of(core.raft.commit()).was_removed(identity) {
+                true => core.tell_removed(identity, address, out),
+                // This node may lag: the sender may be a member that the local log does not list yet.
+                false => core.presences.learn(identity, address),
+            };
+        };
+        if condition == Some(Condition::Stopped(StopCause::Outdated)) {
+            self.member.copy_heard = Some((presence.clone(), now));
+            return;
+        }
+        let founder = members.members.iter().min_by_key(|member| &member.name);
+        let is_founder = founder.is_some_and(|founder| founder.identity == ours.identity);
+        let (stored, incarnation) = (stored.address.clone(), presence.incarnation);
+        let verdict = self.judge_by_records(core, now, presence, residence);
+        let status = match verdict.unwrap_or_else(|| self.judge_by_life(core, now, presence, stored)) {
+            Verdict::Outdated(address) => {
+                mark("former machine of a moved member refused");
+                return out.send(&presence.address, NodeMessage::Outdated { incarnation, address });
+            }
+            Verdict::Duplicate(address) => {
+                mark("second process with a member's identity refused");
+                MembershipStatus::Duplicate { address }
+            }
+            Verdict::Unsure => return mark("presence at another address than the stored one heard out"),
+            Verdict::Itself => {
+                self.take_note(core, now, presence, condition, out);
+                let term_start = term_start.map(|(term, index)| (raft::Term(term), raft::Index::new(index)));
+                if let Some((term, Some(index))) = term_start {
+                    core.raft.check_term_start(now, raft::EntryId { term, index });
+                }
+                if is_founder {
+                    // The first election begins as soon as another member has a log and can vote.
+                    mark("the founder may lead first");
+                    core.raft.campaign_first(now);
+                }
+                core.raft.member_appeared(now);
+                MembershipStatus::Welcome
+            }
+        };
+        core.tell_status((identity, incarnation), status, address, out);
+    }
+
+    /// Judges a process by the recorded moves of its member (R108); `None`: they say nothing. Consensus messages go only to
+    /// the address of a process that has passed. So an outdated one gets no request for its vote, and no answer to its own.
+    fn judge_by_records(
+        &self,
+        core: &Core,
+        now: Time,
+        presence: &Presence,
+        seen: Option<&Residence>,
+    ) -> Option<Verdict> {
+        planted!("outdated_process_welcomed" => return None);
+        let missed = |as_of| {
+            let record = core.residence(presence.identity, as_of)?;
+            has_missed(&presence.address, seen, Some(&record)).then_some(record.address)
+        };
+        let latest = missed(core.raft.last().index);
+        if let Some(address) = missed(core.raft.commit()).filter(|_| latest.is_some()) {
+            return Some(Verdict::Outdated(address));
+        }
+        // That move may not be committed. A process at a third address may have moved again before it received the entry.
+        if let Some(address) = latest.filter(|_| seen.is_some_and(|seen| seen.address == presence.address)) {
+            return Some(Verdict::Duplicate(address));
+        }
+        // It may have seen a move that the process which is known so far has missed.
+        let known = core.presences.address(presence.identity)?;
+        let is_newer = has_missed(known, self.statements.at(now, known)?.residence(), seen);
+        (is_newer && !mutant("first_speaker_keeps_the_identity")).then_some(Verdict::Itself)
+    }
+
+    /// Judges a process by the one that is known to be alive, if there is one.
+    fn judge_by_life(&mut self, core: &mut Core, now: Time, presence: &Presence, stored: Address) -> Verdict {
+        let process = (presence.identity, presence.address.clone());
+        let is_copy = self.member.copies.contains(&process);
+        if is_copy && presence.address != stored && !mutant("copy_forgotten_by_the_members") {
+            self.hear_copy(presence, now);
+            return Verdict::Duplicate(stored);
+        }
+        let Some(seen) = core.presences.seen.get_mut(&presence.identity).filter(|seen| {
+            let is_other = seen.address != presence.address && seen.incarnation != Some(presence.incarnation);
+            is_other && seen.heard.is_some_and(|heard| now.since(heard) < ALIVE)
+        }) else {
+            return Verdict::Itself;
+        };
+        seen.contender
+            .take_if(|other| other.incarnation != presence.incarnation);
+        let contender = seen.contender.get_or_insert_with(|| Contender {
+            incarnation: presence.incarnation,
+            address: presence.address.clone(),
+            since: now,
+        });
+        let verdict = match seen.incarnation {
+            Some(_) => Verdict::Duplicate(seen.address.clone()),
+            None if now.since(contender.since) > TELL_INTERVAL * 2 => return Verdict::Itself,
+            None => Verdict::Unsure,
+        };
+        planted!("copy_inferred_from_announcements" => self.hear_copy(presence, now));
+        verdict
+    }
+
+    /// Notes the announcement of a known copy.
+    pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
+        let copies = &mut self.member.copies;
+        if copies.len() < MAX_ADDRESSES {
+            copies.insert((presence.identity, presence.address.clone()));
+        }
+        self.member.copy_heard = Some((presence.clone(), now));
+    }
+
+    pub(super) fn copy_warning(&self, now: Time) -> Option<Warning> {
+        let (Presence { name, address, .. }, heard) = self.member.copy_heard.as_ref()?;
+        (now.since(*heard) < WARNING).then(|| {
+            WarningKind::CopiedDirectory.warning(format!(
+                "the server at {address} runs on a copy of the data directory of {name}, and is suspended: stop it. \
+                 To make another cluster from a copy, run `server recover --new-cluster` on it"
+            ))
+        })
+    }
+
+    /// Handles the answer of another process with this identity to the incarnation `copy`.
+    pub(crate) fn original_answered(core: &mut Core, original: Address, copy: u64) {
+        // A process that has taken part meanwhile may have more than its original, so the members decide.
+        let is_waiting = matches!(core.presences.part, Part::Asks | Part::Duplicate { .. });
+        if is_waiting && copy == core.presences.incarnation && !mutant("copy_ignores_its_original") {
+            let was_asking = core.presences.part == Part::Asks;
+            core.presences.part = Part::Copy { original };
+            core.presences.tell_now();
+            if was_asking {
+                core.set_aside();
+            }
+        }
+    }
+
+    /// Handles the proof that this process has missed a move of its member to `address`.
+    pub(crate) fn told_outdated(core: &mut Core, incarnation: u64, address: &Address, out: &mut Outbox) {
+        let name = &core.config.introduction.name;
+        let explanation = format!(
+            "{name} has moved to {address}, and this data directory is an older copy: stop this server. If the directory at \
+             {address} is lost, move this one away, start the node with --join, and run `kvctl member replace {name}`"
+        );
+        if incarnation == core.presences.incarnation {
+            core.stop(StopCause::Outdated, explanation, out);
+        }
+    }
+
+    /// Stores the announcement of a member.
+    fn take_note(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        presence: &Presence,
+        condition: Option<Condition>,
+        out: &mut Outbox,
+    ) {
+        let seen = Seen {
+            incarnation: Some(presence.incarnation),
+            address: presence.address.clone(),
+            heard: Some(now),
+            lease_drift_ppm: presence.lease_drift_ppm,
+            contender: None,
+        };
+        let member = &mut self.member;
+        member
+            .copy_heard
+            .take_if(|(copy, _)| copy.address == seen.address);
+        let before = core.presences.seen.insert(presence.identity, seen);
+        if before.and_then(|before| before.incarnation) != Some(presence.incarnation) {
+            core.clock.member_updated(now);
+        }
+        let ours = lease_drift_ppm(core.config.raft.leader_leases);
+        if ours != presence.lease_drift_ppm {
+            let (peer, theirs) = (presence.name.clone(), presence.lease_drift_ppm);
+            let event = LogEvent::LeasesDiffer { peer, ours, theirs };
+            member.logged.log(now, event, out);
+        }
+        let stored = core.members.current().member(raft::NodeId(presence.identity.0));
+        let is_moved =
+            stored.is_some_and(|member| member.address != presence.address || member.http != presence.http);
+        if is_moved {
+            // A process that hears nobody at its new address has promised nothing there, and can return to its old one.
+            if condition.is_none_or(|condition| condition == Condition::Votes) {
+                self.changes
+                    .moved(presence.identity, &presence.address, presence.http.as_ref());
+            }
+            // The member may not know all present members.
+            self.introduce(core, now, &presence.address, out);
+        }
+    }
+
+    /// Handles this node's membership status, as reported by a member.
+    pub(crate) fn membership_status_received(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        reply: &MembershipStatusReply,
+        out: &mut Outbox,
+    ) {
+        // A removal applies to every incarnation.
+        let is_this_life = reply.incarnation == core.presences.incarnation
+            || reply.membership_status == MembershipStatus::Removed;
+        let is_ours = reply.to == core.config.introduction.identity
+            && is_this_life
+            && reply.cluster == core.members.current().cluster;
+        if !is_ours {
+            return mark("verdict on another node or life ignored");
+        }
+        let next = match (&reply.membership_status, &core.presences.part) {
+            (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),
+            // The member that reported the duplicate may know more than the one that sent `Welcome`.
+            (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
+            // A removal is final, so any other reply is late, or comes from a member that lags.
+            (_, Part::Removed | Part::Waits { .. } | Part::Stopped(_)) => return,
+            (MembershipStatus::Welcome, Part::Duplicate { .. } | Part::Asks) => Part::Takes,
+            (MembershipStatus::Removed, _) => Part::Removed,
+            (_, Part::Copy { .. }) => return,
+            (MembershipStatus::Duplicate { address }, _) => Part::Duplicate {
+                address: address.clone(),
+                since: now,
+            },
+        };
+        let (did, does) = (core.mode().votes, next == Part::Takes);
+        let is_news = std::mem::discriminant(&next) != std::mem::discriminant(&core.presences.part);
+        core.presences.part = next;
+        if does && !did {
+            mark("node takes part after it asked");
+            core.presences.tell_now();
+            out.log_event(LogEvent::TakesPart);
+        } else if !does && is_news {
+            mark("node set aside");
+            core.set_aside();
+        }
+    }
+}
+
+/// Returns whether the process at `address`, whose own configuration is `seen`, has missed the move in `record`.
+fn has_missed(address: &Address, seen: Option<&Residence>, record: Option<&Residence>) -> bool {
+    seen.zip(record).is_some_and(|(seen, record)| {
+        seen.index < record.index && seen.address != record.address && *address != record.address
+    })
+}
+
+/// Tells all members that this process is a copy. It sends no announcement: a member that has just started would take
+/// that for a move.
+fn report_copy(core: &Core, original: &Address, out: &mut Outbox) {
+    let members = core.members.current().everyone();
+    let others = members.filter(|member| member.identity != core.config.introduction.identity);
+    let addresses = others.filter_map(|member| core.address_of(raft::NodeId(member.identity.0)));
+    for to in addresses.chain([original]) {
+        out.send(to, NodeMessage::Copy(Box::new(core.presence())));
+    }
+}

@@ -1,0 +1,350 @@
+//! A node without a log. It introduces itself until `decision.rs` lets it found a cluster, or a member lets it in.
+//!
+//! ```text
+//! Newcomer ─(all listed peers agree, this node has the smallest name)─► Creating ─(LogCreated)─► Formed
+//!    ├──────(Bootstrap: bootstrap entry of a member, which lists this node)─►┤
+//!    └──────(Admit: admission to a running cluster, after a join request)───►┘
+//! ```
+
+mod advice;
+mod pieces;
+mod rejoining;
+
+use std::collections::BTreeSet;
+
+use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Statement};
+use raftkv_protocol::{
+    Address, ClusterId, ClusterVersion, Introduction, JoinRequest, JoinRequestPath, Member,
+    MembershipMessage, MembershipStatus, NodeId, PeerMessage, VersionMessage,
+};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::{mark, planted};
+
+use self::rejoining::Rejoining;
+use super::bootstrap::Bootstrapped;
+use super::decision::{Answer, Obstacle, Own, Peer, Standing, decide, is_listed, lists};
+use super::statements::Statements;
+use super::{CALL_INTERVAL, Logged, PATIENCE, REPEAT_INTERVAL, send, send_version};
+use crate::replica::shared::members::others;
+use crate::replica::shared::outbox::Outbox;
+use crate::replica::types::config::ReplicaSettings;
+use crate::replica::types::mend::Mended;
+use crate::replica::{DataLoss, Input, LogEvent};
+
+/// A node without a log.
+#[derive(Debug)]
+pub(crate) struct Newcomer {
+    ours: Introduction,
+    /// All listed peers except this node.
+    peers: Vec<Peer>,
+    /// The members that get its join requests; `None`: it may found a cluster.
+    join: Option<Vec<Address>>,
+    /// The cluster that has removed this identity.
+    removed_from: Option<ClusterId>,
+    statements: Statements,
+    listening_until: Time,
+    patient_until: Time,
+    next_introduction: Time,
+    polled_at: Time,
+    logged: Logged,
+    pub(crate) rejoining: Rejoining,
+    /// The members for which the worker reads rows.
+    readers: BTreeSet<NodeId>,
+}
+
+impl Newcomer {
+    pub(crate) fn new(settings: &ReplicaSettings, now: Time) -> Newcomer {
+        let mut ours = settings.introduction.clone();
+        (ours.formed, ours.heard) = (None, Vec::new());
+        let itself = (ours.name.clone(), ours.address.clone());
+        if !ours.peers.contains(&itself) {
+            ours.peers.push(itself);
+        }
+        ours.peers.sort();
+        let (mut statements, mut rejoining) = (Statements::default(), Rejoining::default());
+        rejoining.may_repair = settings.may_repair;
+        for address in settings
+            .contacts
+            .iter()
+            .filter(|address| !is_listed(&ours, address))
+        {
+            statements.await_answer(now, address);
+        }
+        Newcomer {
+            peers: others(&ours).cloned().collect(),
+            join: settings
+                .join
+                .as_ref()
+                .map(|_| settings.join_addresses().collect()),
+            removed_from: None,
+            statements,
+            listening_until: now.after(settings.founding_wait),
+            patient_until: now.after(PATIENCE),
+            next_introduction: now,
+            polled_at: now,
+            logged: Logged::default(),
+            rejoining,
+            readers: BTreeSet::new(),
+            ours,
+        }
+    }
+
+    /// Lets the node join through all known addresses. Its files may be the last ones of a cluster, so it must not
+    /// count as empty for a bootstrap or a restore.
+    pub(crate) fn set_loss(&mut self, loss: DataLoss) {
+        planted!("damaged_node_bootstraps" => { self.rejoining.loss = Some(loss); return });
+        let listed = self.peers.drain(..).map(|(_, address)| address);
+        let known = listed.chain(self.join.take().into_iter().flatten());
+        self.join = Some(known.chain(loss.members.clone()).collect());
+        self.ours.peers.retain(|(name, _)| *name == self.ours.name);
+        self.rejoining.loss = Some(loss);
+    }
+
+    fn own(&self) -> Own<'_> {
+        Own {
+            node: &self.ours,
+            joins: self.join.is_some() || self.removed_from.is_some(),
+            peers: &self.peers,
+            listening_until: self.listening_until,
+            records: None,
+        }
+    }
+
+    fn standing(&self, now: Time) -> Standing {
+        decide(&self.own(), &self.statements, now)
+    }
+
+    /// Handles an input. Returns the first entry of the log if a member has let this node in.
+    pub(crate) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Option<Bootstrapped> {
+        match self.statements.hear(now, input)? {
+            Input::Peer(PeerMessage::Introduce(theirs)) => self.meet(now, &theirs, out),
+            Input::Message(NodeMessage::Restored { introduction, .. }) => self.meet(now, &introduction, out),
+            Input::Peer(PeerMessage::Bootstrap(bootstrap)) => {
+                match Bootstrapped::accept(&bootstrap, &self.ours) {
+                    Some(bootstrapped) => return self.rejoining.restart.is_none().then_some(bootstrapped),
+                    None => mark("founding refused"),
+                }
+            }
+            Input::Peer(PeerMessage::Membership(message)) => match message {
+                MembershipMessage::Admit(admission) => match Bootstrapped::admit(&admission, &self.ours) {
+                    Some(bootstrapped) => {
+                        return self.rejoining.admitted(admission.cluster).then_some(bootstrapped);
+                    }
+                    None => mark("admission refused"),
+                },
+                MembershipMessage::MembershipStatus(reply) => {
+                    if reply.to == self.ours.identity && reply.membership_status == MembershipStatus::Removed
+                    {
+                        self.removed_from = Some(reply.cluster);
+                    }
+                }
+                MembershipMessage::Present(presence) => self.called(now, &presence.address, out),
+                MembershipMessage::Version(_) => {}
+                _ => mark("membership message to an unformed node dropped"),
+            },
+            Input::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
+            Input::Message(NodeMessage::Rejoin(message)) => {
+                self.rejoining.answered(now, &message, self.ours.identity)
+            }
+            Input::Message(NodeMessage::AskPieces(request)) => self.pieces_asked(*request, out),
+            Input::Mended(result) => {
+                if let Mended::Read(read) = *result {
+                    self.pieces_read(read, out);
+                }
+            }
+            // The others are results of an earlier process, or concern a state or a member. A newcomer has neither.
+            _ => {}
+        }
+        None
+    }
+
+    /// Asks a member that contacts this address for its cluster, unless a node in the flags has answered with one.
+    fn called(&self, now: Time, caller: &Address, out: &mut Outbox) {
+        let may_found = !matches!(
+            self.standing(now),
+            Standing::Join | Standing::Wait(Obstacle::Foreign(..) | Obstacle::Ahead(_))
+        );
+        let is_alone = now >= self.patient_until && self.contact(now).is_none();
+        let is_its_cluster = self.rejoining.may_repair && (self.rejoining.cause().is_some() || is_alone);
+        if is_its_cluster || (may_found && !is_listed(&self.ours, caller)) {
+            self.request_to_join(caller, out);
+        }
+    }
+
+    /// Handles the introduction of another node.
+    fn meet(&mut self, now: Time, theirs: &Introduction, out: &mut Outbox) {
+        if theirs.identity == self.ours.identity {
+            // An echo of this node, or a copy of its data directory, which must not count as a second node.
+            return mark("introduction with our own identity ignored");
+        }
+        let (peer, address) = (theirs.name.clone(), &theirs.address);
+        let is_known = is_listed(&self.ours, address);
+        let said = self.statements.last_at(address).expect("it has been heard");
+        let answer = self.own().answer(said);
+        let (is_equal, is_unused) = (answer.equal().is_some(), matches!(answer, Answer::Ahead));
+        let Some(formed) = &theirs.formed else {
+            if self.rejoining.loss.is_some() && self.peers.is_empty() {
+                return;
+            }
+            // Without an answer, a node that lists this one would wait as if it were down.
+            if (is_equal || !is_known) && self.statements.take_turn(now, address, CALL_INTERVAL) {
+                self.introduce(now, address, out);
+            }
+            // Of an awaited node and this one, one only asks whether the other has a cluster.
+            let is_mistaken = lists(theirs, &self.ours) && !self.statements.is_awaited(address);
+            if !is_equal && (is_known || is_mistaken || self.peers.iter().any(|(name, _)| *name == peer)) {
+                mark("peer lists differ");
+                let (ours, theirs) = (self.ours.peers.clone(), theirs.peers.clone());
+                self.logged
+                    .log(now, LogEvent::PeerListsDiffer { peer, ours, theirs }, out);
+            }
+            return;
+        };
+        let list = said.introduced.as_ref().expect("it has introduced itself");
+        let is_meant = list.has_place_of(&self.ours) || (list.restore.is_some() && lists(theirs, &self.ours));
+        if is_meant || (is_known && !is_unused) {
+            self.await_members(now, theirs, &formed.members);
+        }
+        self.rejoining.poll(now, &self.ours, &self.statements);
+        if self.join.is_some() || is_unused {
+            return;
+        }
+        // The cluster may have been asked to replace a member by this node, or have been given its address.
+        if self.statements.take_turn(now, address, CALL_INTERVAL) {
+            self.request_to_join(address, out);
+        }
+        if is_known {
+            mark("unformed node met a formed cluster without it");
+        } else if !self.statements.is_awaited(address) {
+            let (address, cluster) = (address.clone(), formed.cluster);
+            self.logged.log(
+                now,
+                LogEvent::ForeignPeer {
+                    peer,
+                    address,
+                    cluster,
+                },
+                out,
+            );
+        }
+    }
+
+    /// Notes the members of a cluster that may live on without the listed peers.
+    fn await_members(&mut self, now: Time, sender: &Introduction, members: &[Member]) {
+        // A restored node may send no members while it waits, or have the address of the backup among them.
+        let others = members.iter().filter(|member| member.identity != sender.identity);
+        let others = others.map(|member| (&member.name, &member.address));
+        for (name, address) in others.chain([(&sender.name, &sender.address)]) {
+            if self
+                .ours
+                .peers
+                .iter()
+                .all(|peer| peer.0 != *name && peer.1 != *address)
+            {
+                self.statements.await_answer(now, address);
+            }
+        }
+    }
+
+    /// Time at which [`Newcomer::poll`] must be called again.
+    pub(crate) fn next_deadline(&self) -> Time {
+        self.next_introduction
+    }
+
+    /// Repeats requests and log events. Returns `Some` when this node alone has to bootstrap the cluster now.
+    pub(crate) fn poll(
+        &mut self,
+        now: Time,
+        rng: &mut fastrand::Rng,
+        out: &mut Outbox,
+    ) -> Option<Bootstrapped> {
+        self.polled_at = now;
+        self.rejoining.poll(now, &self.ours, &self.statements);
+        if now >= self.next_introduction {
+            let jittered = REPEAT_INTERVAL * rng.u32(750..=1250) / 1000;
+            // A founder listens only for a short time, and must hear of these files in it.
+            self.next_introduction = now.after(self.rejoining.remains().map_or(jittered, |_| CALL_INTERVAL));
+            if now < self.listening_until {
+                self.next_introduction = self.next_introduction.min(self.listening_until);
+            }
+            self.repeat_requests(now, out);
+            if let Some(event) = self.log_event(now) {
+                self.logged.log(now, event, out);
+            }
+        }
+        let Standing::Found(members) = self.standing(now) else {
+            return None;
+        };
+        let others = members
+            .iter()
+            .filter(|member| member.identity != self.ours.identity);
+        let versions = others.map(|member| self.statements.highest_version(member.identity));
+        let version = versions.fold(ClusterVersion::HIGHEST, Ord::min);
+        planted!("founded_above_a_founder" => let version = ClusterVersion::HIGHEST);
+        Some(Bootstrapped::new(ClusterId(rng.u64(1..)), members, version))
+    }
+
+    fn repeat_requests(&self, now: Time, out: &mut Outbox) {
+        for (member, request) in self.rejoining.requests(now, &self.ours, &self.statements) {
+            self.report_version(member, out);
+            out.send(member, request);
+        }
+        if let Some(members) = &self.join {
+            return members
+                .iter()
+                .for_each(|member| self.request_to_join(member, out));
+        }
+        self.peers
+            .iter()
+            .for_each(|(_, address)| self.introduce(now, address, out));
+        // An empty node answers the introduction, and a member needs the join request.
+        for address in self.statements.awaited() {
+            self.introduce(now, address, out);
+            self.request_to_join(address, out);
+        }
+    }
+
+    fn report_version(&self, to: &Address, out: &mut Outbox) {
+        let (identity, highest) = (self.ours.identity, ClusterVersion::HIGHEST);
+        send_version(to, VersionMessage::NewNode { identity, highest }, out);
+    }
+
+    fn request_to_join(&self, to: &Address, out: &mut Outbox) {
+        self.report_version(to, out);
+        let introduction = self.ours.clone();
+        let Some(remains) = self.rejoining.remains() else {
+            let way = JoinRequestPath::Direct;
+            let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
+            return send(to, PeerMessage::Membership(request), out);
+        };
+        let account = Account {
+            cluster: remains.membership.cluster,
+            last: remains.last,
+            condition: Condition::Damaged,
+            residence: None,
+            term_start: None,
+            has_written: false,
+            first_revision: None,
+            rival: None,
+            misses: Vec::new(),
+        };
+        let occasion = Occasion::AsksToJoin(introduction);
+        out.send(
+            to,
+            NodeMessage::Statement(Box::new(Statement { occasion, account })),
+        );
+    }
+
+    /// Sends this node's introduction. It names the identities of the peers only if a cluster may be founded.
+    fn introduce(&self, now: Time, to: &Address, out: &mut Outbox) {
+        self.report_version(to, out);
+        let (own, mut ours) = (self.own(), self.ours.clone());
+        if own.objection(&self.statements, now).is_none() {
+            let answers = own.answers(&self.statements, now).into_iter();
+            ours.heard = answers
+                .filter_map(|(_, answer)| Some(answer.equal()?.identity))
+                .collect();
+        }
+        send(to, PeerMessage::Introduce(ours), out);
+    }
+}

@@ -1,0 +1,196 @@
+//! What a node without a log tells its operator, in its status and its log.
+
+use raftkv_protocol::{Address, ClusterId, FormedIn, Repair};
+use raftkv_raft::Time;
+
+use super::super::ALIVE;
+use super::super::decision::{LISTENING, Obstacle, Standing, enumerate};
+use super::super::rivals::has_any;
+use super::super::statements::Introduced;
+use super::Newcomer;
+use crate::replica::LogEvent;
+
+impl Newcomer {
+    /// Explains why this node does not serve yet, and what to do about it.
+    pub(crate) fn explanation(&self, now: Time) -> String {
+        self.rejoining.explanation(now, self.advice(now))
+    }
+
+    /// The repair of a node that was a member.
+    pub(crate) fn repair(&self) -> Option<Repair> {
+        self.rejoining
+            .repair(self.polled_at, || self.advice(self.polled_at))
+    }
+
+    /// The running member that has answered last.
+    pub(super) fn contact(&self, now: Time) -> Option<(&Introduced, &FormedIn)> {
+        let last = self.statements.last_list();
+        last.filter(|(list, _)| now.since(list.at) < ALIVE)
+    }
+
+    /// The log event for the present standing. No command is advised while a leader may admit this node by itself.
+    pub(super) fn log_event(&self, now: Time) -> Option<LogEvent> {
+        let (is_patient, was_member) = (now < self.patient_until, self.rejoining.cause().is_some());
+        let needs_command = !(self.rejoining.needs_no_command(now) || (was_member && is_patient));
+        let standing = self.standing(now);
+        match (&standing, self.way_in(now, &standing)) {
+            (Standing::Join, Some((cluster, command))) => {
+                needs_command.then_some(LogEvent::WaitingForAdmission { cluster, command })
+            }
+            _ if is_patient => None,
+            (_, Some((cluster, command))) => {
+                needs_command.then_some(LogEvent::NotAMember { cluster, command })
+            }
+            (Standing::Join, None) if self.rejoining.loss.is_none() && self.contact(now).is_none() => {
+                Some(LogEvent::NoAnswerToJoin {
+                    at: self.join_flag()?,
+                })
+            }
+            (Standing::Wait(Obstacle::Missing(peers)), None) if !was_member => {
+                Some(LogEvent::WaitingFor { peers: peers.clone() })
+            }
+            _ => None,
+        }
+    }
+
+    fn join_flag(&self) -> Option<Address> {
+        let addresses = Vec::from_iter(self.join.as_ref()?.iter().map(Address::to_string));
+        Some(Address::from(addresses.join(",").as_str()))
+    }
+
+    /// The cluster for which this node waits, and the command that lets it in.
+    fn way_in(&self, now: Time, standing: &Standing) -> Option<(ClusterId, String)> {
+        let at = |address: &Address| {
+            let own = self
+                .statements
+                .lists()
+                .find(|(list, _)| list.node.address == *address);
+            let is_named =
+                |(list, _): &(&Introduced, _)| list.members().iter().any(|one| one.address == *address);
+            own.or_else(|| self.statements.last_list().filter(is_named))
+        };
+        let (list, formed) = match standing {
+            Standing::Join => self.contact(now).filter(|_| self.warning(now).is_none())?,
+            Standing::Wait(Obstacle::Foreign((_, address), _) | Obstacle::Objector(address)) => at(address)?,
+            _ => return None,
+        };
+        // A member that knows this identity has seen its former log.
+        let (ours, mut members) = (&self.ours, formed.members.iter());
+        let change = match members.find(|member| member.name == ours.name || member.identity == ours.identity)
+        {
+            Some(member) => format!("member replace {}", member.name),
+            None => format!("member add {}", ours.name),
+        };
+        // The operator of a removed node may have no other endpoint than that node.
+        let was_removed = self.rejoining.loss.as_ref().is_some_and(|loss| loss.was_removed);
+        let command = match standing {
+            Standing::Wait(Obstacle::Objector(at)) => format!("kvctl --endpoints {at} {change}"),
+            _ if was_removed => format!("kvctl {change} --endpoints {}", list.node.address),
+            _ => format!("kvctl {change}"),
+        };
+        Some((formed.cluster, command))
+    }
+
+    /// Explains that the admission of this node could cost its data, or a running member.
+    fn warning(&self, now: Time) -> Option<String> {
+        let (own, (list, formed)) = (&self.rejoining.remains()?.membership, self.contact(now)?);
+        if own.cluster != formed.cluster && !has_any(&own.members, &list.predecessors) {
+            return Some(format!(
+                "its files belong to cluster {}, but the node at {} has cluster {}, which may have begun on an empty \
+                 directory. Do not add this node there, unless that cluster has the right data. Start the other members, or \
+                 run `server recover --salvage` on a copy of this directory",
+                own.cluster, list.node.address, formed.cluster
+            ));
+        }
+        let name = &self.ours.name;
+        let namesake = formed.members.iter().find(|member| member.name == *name);
+        let address = &namesake.filter(|_| !list.has_place_of(&self.ours))?.address;
+        Some(format!(
+            "the cluster has {name} at {address}. If that node runs, stop this one; if it is lost, run: kvctl member replace {name}"
+        ))
+    }
+
+    /// The explanation while no leader repairs this node.
+    fn advice(&self, now: Time) -> String {
+        let standing = self.standing(now);
+        let way_in = self.way_in(now, &standing);
+        let obstacle = match standing {
+            Standing::Join => return self.advice_to_join(now, way_in),
+            Standing::Wait(obstacle) => obstacle,
+            _ => Obstacle::NotFirst(self.ours.name.clone()),
+        };
+        let is_running = |address| {
+            self.statements
+                .at(now, address)
+                .is_some_and(|said| said.cluster.is_none())
+        };
+        match (obstacle, way_in) {
+            (Obstacle::Foreign((name, _), _), Some((cluster, command))) => format!(
+                "{name} already belongs to cluster {cluster}, which does not list this node as a member; run: {command}"
+            ),
+            (Obstacle::OtherList((name, address)), _) => format!(
+                "{name} ({address}) was started with a different --peers list; start all nodes with the same names and addresses"
+            ),
+            (Obstacle::Ahead(name), _) => format!(
+                "{name} was restored or recovered, and admits this node when it has started the cluster; the status of \
+                 {name} says what it waits for"
+            ),
+            (Obstacle::Objector(at), way_in) => self.advice_beside(now, &at, way_in),
+            (Obstacle::Listening, _) => LISTENING.to_owned(),
+            (Obstacle::Missing(peers), _) if self.peers.iter().all(|(_, address)| is_running(address)) => {
+                format!(
+                    "the cluster is not formed yet: waiting for {} to agree; its status says why",
+                    enumerate(&peers[..1])
+                )
+            }
+            (Obstacle::Missing(peers), _) => format!(
+                "the cluster is not formed yet: waiting for {}; start them with the same --peers list. A majority is not \
+                 enough, because an absent node may hold the data of this cluster",
+                enumerate(&peers)
+            ),
+            _ => "all peers have answered; the cluster is being formed".to_owned(),
+        }
+    }
+
+    fn advice_to_join(&self, now: Time, way_in: Option<(ClusterId, String)>) -> String {
+        match (self.removed_from, self.warning(now), way_in, self.join_flag()) {
+            (Some(cluster), ..) => format!(
+                "this data directory belonged to a member of cluster {cluster} that was removed; start with an empty one to \
+                 join again"
+            ),
+            (_, Some(warning), ..) => warning,
+            (_, _, Some((cluster, command)), _) => format!("waiting for admission to cluster {cluster}; run: {command}"),
+            (.., Some(at)) if self.rejoining.loss.is_none() => {
+                format!("waiting for an answer from {at} (--join); is a server of the cluster running there?")
+            }
+            _ if now < self.patient_until => "waiting for an answer of the other members".to_owned(),
+            _ => "no member has answered. Start the other nodes; if they are lost too, stop this node and use `server \
+                  recover` or `server restore`"
+                .to_owned(),
+        }
+    }
+
+    /// Explains why the node at an address prevents a new cluster.
+    fn advice_beside(&self, now: Time, at: &Address, way_in: Option<(ClusterId, String)>) -> String {
+        let said = self.statements.at(now, at).filter(|said| said.cluster.is_none());
+        if let Some((said, account)) = said.and_then(|said| Some((said, said.account.as_ref()?))) {
+            return format!(
+                "{} at {at} has damaged files of cluster {}, so no second one is formed: start its other members, or \
+                 follow the status of that node. If that cluster is permanently lost, stop that node",
+                said.name, account.cluster
+            );
+        }
+        let finding = match way_in {
+            Some((cluster, command)) => {
+                format!("cluster {cluster} has a member at {at}, so no second one is formed; run: {command}")
+            }
+            None => {
+                format!("no cluster is formed before the node at {at} has answered, because it may have one")
+            }
+        };
+        format!(
+            "{finding}; if that cluster is permanently lost, move away the directories raftkv.old.N, if any, and \
+             restart this node"
+        )
+    }
+}

@@ -1,0 +1,303 @@
+//! The newest statement of each address. The table only records; it judges nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_protocol::internal::{Account, Condition, Message, NodeMessage, Occasion, Residence, Restore};
+use raftkv_protocol::{
+    Address, ClusterId, ClusterVersion, FormedIn, Introduction, Member, MembershipMessage, NodeId, NodeName,
+    PeerMessage, RejoinMessage, VersionMessage,
+};
+use raftkv_raft::Time;
+
+use super::{ALIVE, PATIENCE};
+use crate::replica::Input;
+use crate::replica::shared::presences::MAX_ADDRESSES;
+
+/// What the nodes at other addresses have said about themselves.
+#[derive(Debug, Default)]
+pub(crate) struct Statements {
+    rows: BTreeMap<Address, Row>,
+    /// The last introduction of any node with a log. It outlasts the directory of its sender.
+    last_list: Option<Introduced>,
+    /// The highest cluster versions of newcomers. Such a report precedes each statement, and names no address.
+    versions: BTreeMap<NodeId, (ClusterVersion, Time)>,
+}
+
+#[derive(Debug, Default)]
+struct Row {
+    said: Option<Said>,
+    /// The identity that was there before, and the time of the change.
+    former: Option<(NodeId, Time)>,
+    /// Whether that identity has spoken last. Either its message was late, or its directory is back.
+    is_doubtful: bool,
+    /// Whether a member is or was there, so that only its own answer shows that it has no cluster.
+    is_awaited: bool,
+    answered_at: Option<Time>,
+}
+
+/// The last statement from an address.
+#[derive(Debug)]
+pub(super) struct Said {
+    pub(super) identity: NodeId,
+    pub(super) name: NodeName,
+    /// The cluster of the log on which it runs.
+    pub(super) cluster: Option<ClusterId>,
+    /// `None`: it has no files, or runs a release up to 0.5.
+    pub(super) account: Option<Account>,
+    at: Time,
+    /// An announcement keeps the last introduction of its sender.
+    pub(super) introduced: Option<Introduced>,
+}
+
+/// An introduction, with the additions of its message.
+#[derive(Clone, Debug)]
+pub(super) struct Introduced {
+    pub(super) node: Introduction,
+    pub(super) asks_to_join: bool,
+    pub(super) restore: Option<Restore>,
+    /// The members of the cluster that its own has succeeded.
+    pub(super) predecessors: Vec<NodeId>,
+    pub(super) at: Time,
+}
+
+impl Said {
+    /// Its introduction, if that is recent.
+    pub(super) fn recent(&self, now: Time) -> Option<&Introduced> {
+        self.introduced.as_ref().filter(|one| now.since(one.at) < ALIVE)
+    }
+
+    pub(super) fn residence(&self) -> Option<&Residence> {
+        self.account.as_ref()?.residence.as_ref()
+    }
+
+    pub(super) fn condition(&self) -> Option<Condition> {
+        self.account.as_ref().map(|account| account.condition)
+    }
+}
+
+impl Introduced {
+    pub(super) fn members(&self) -> &[Member] {
+        self.node.formed.as_ref().map_or(&[], |formed| &formed.members)
+    }
+
+    /// Returns whether it was restored, and has never served.
+    pub(super) fn is_unused(&self) -> bool {
+        self.restore.as_ref().is_some_and(|restore| !restore.has_begun)
+    }
+
+    /// Returns whether its cluster has a member with the name and the address of a node.
+    pub(super) fn has_place_of(&self, node: &Introduction) -> bool {
+        has_place(self.members(), &node.name, &node.address)
+    }
+}
+
+/// Returns whether one of these members has this name and this address.
+pub(super) fn has_place(members: &[Member], name: &NodeName, address: &Address) -> bool {
+    members
+        .iter()
+        .any(|member| member.name == *name && member.address == *address)
+}
+
+/// The sender of an input, and what it says there.
+fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
+    use MembershipMessage::{JoinRequest, Present};
+    use NodeMessage::{Rejoin, Restored};
+    let said = |identity, name: &NodeName, cluster, introduced| Said {
+        identity,
+        name: name.clone(),
+        cluster,
+        account: None,
+        at: now,
+        introduced,
+    };
+    let (node, restore, asks_to_join) = match input {
+        Input::Peer(PeerMessage::Introduce(node)) => (node, None, false),
+        Input::Message(Restored {
+            introduction,
+            restore,
+        }) => (&**introduction, Some(restore.clone()), false),
+        Input::Peer(PeerMessage::Membership(JoinRequest(request))) => (&request.introduction, None, true),
+        Input::Message(Rejoin(RejoinMessage::Request { introduction, .. })) => (&**introduction, None, true),
+        Input::Peer(PeerMessage::Membership(Present(one))) => {
+            return Some((
+                &one.address,
+                said(one.identity, &one.name, Some(one.cluster), None),
+            ));
+        }
+        _ => return None,
+    };
+    let cluster = node.formed.as_ref().map(|formed| formed.cluster);
+    let introduced = Some(Introduced {
+        node: node.clone(),
+        asks_to_join,
+        restore,
+        predecessors: Vec::new(),
+        at: now,
+    });
+    Some((
+        &node.address,
+        said(node.identity, &node.name, cluster, introduced),
+    ))
+}
+
+impl Statements {
+    /// Records what an input says about its sender, and returns the input without its account. `None`: it is a statement
+    /// that cannot be recorded now, so it counts as lost.
+    pub(crate) fn hear(&mut self, now: Time, input: Input) -> Option<Input> {
+        let (input, account, predecessors) = match input {
+            Input::Message(NodeMessage::Statement(mut statement)) => {
+                let predecessors = match &mut statement.occasion {
+                    Occasion::Introduces { predecessors, .. } => std::mem::take(predecessors),
+                    Occasion::Announces(_) | Occasion::AsksToJoin(_) => Vec::new(),
+                };
+                let input = Message::from(statement.occasion).into();
+                (input, Some(statement.account), predecessors)
+            }
+            Input::Message(_) | Input::Peer(PeerMessage::Introduce(_) | PeerMessage::Membership(_)) => {
+                (input, None, Vec::new())
+            }
+            input => return Some(input),
+        };
+        if let Input::Peer(PeerMessage::Membership(MembershipMessage::Version(message))) = &input {
+            self.note_version(now, message);
+        }
+        if let Some((address, mut said)) = statement_in(&input, now) {
+            said.account = account;
+            if let Some(introduced) = &mut said.introduced {
+                introduced.predecessors = predecessors;
+            }
+            let list = said
+                .introduced
+                .as_ref()
+                .filter(|_| said.cluster.is_some())
+                .cloned();
+            self.row(now, address)?.record(now, said)?;
+            self.last_list = list.or(self.last_list.take());
+        }
+        Some(input)
+    }
+
+    fn note_version(&mut self, now: Time, message: &VersionMessage) {
+        if let VersionMessage::NewNode { identity, highest } = *message {
+            self.versions
+                .retain(|other, (_, at)| *other != identity && now.since(*at) < 2 * ALIVE);
+            if self.versions.len() < MAX_ADDRESSES {
+                self.versions.insert(identity, (highest, now));
+            }
+        }
+    }
+
+    /// The highest cluster version that a newcomer is known to apply. The first releases report none, so a lost report can
+    /// only lower the version of a new cluster, or delay an admission.
+    pub(crate) fn highest_version(&self, identity: NodeId) -> ClusterVersion {
+        let reported = self.versions.get(&identity).map(|(highest, _)| *highest);
+        reported.map_or(ClusterVersion::V1, |highest| highest.max(ClusterVersion::V1))
+    }
+
+    /// The row of an address; `None`: there are too many.
+    fn row(&mut self, now: Time, address: &Address) -> Option<&mut Row> {
+        if self.rows.len() >= MAX_ADDRESSES && !self.rows.contains_key(address) {
+            self.rows
+                .retain(|_, row| row.is_awaited || row.fresh(now).is_some());
+            if self.rows.len() >= MAX_ADDRESSES {
+                return None;
+            }
+        }
+        Some(self.rows.entry(address.clone()).or_default())
+    }
+
+    /// The statement from an address, if it still counts.
+    pub(super) fn at(&self, now: Time, address: &Address) -> Option<&Said> {
+        self.rows.get(address)?.fresh(now)
+    }
+
+    /// The last statement from an address, however old.
+    pub(super) fn last_at(&self, address: &Address) -> Option<&Said> {
+        self.rows.get(address)?.said.as_ref()
+    }
+
+    /// All statements that still count.
+    pub(super) fn fresh(&self, now: Time) -> impl Iterator<Item = (&Address, &Said)> {
+        let rows = self.rows.iter();
+        rows.filter_map(move |(address, row)| Some((address, row.fresh(now)?)))
+    }
+
+    /// The running nodes without a log.
+    pub(super) fn newcomers(&self, now: Time) -> impl Iterator<Item = &Introduced> {
+        let without_log = self.fresh(now).filter(|(_, said)| said.cluster.is_none());
+        without_log.filter_map(|(_, said)| said.introduced.as_ref())
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Said> {
+        self.rows.values().filter_map(|row| row.said.as_ref())
+    }
+
+    /// The last introductions of nodes with a log, however old.
+    pub(super) fn lists(&self) -> impl Iterator<Item = (&Introduced, &FormedIn)> {
+        let introductions = self.all().filter_map(|said| said.introduced.as_ref());
+        introductions.filter_map(|one| Some((one, one.node.formed.as_ref()?)))
+    }
+
+    pub(super) fn last_list(&self) -> Option<(&Introduced, &FormedIn)> {
+        let list = self.last_list.as_ref()?;
+        Some((list, list.node.formed.as_ref()?))
+    }
+
+    /// The last accounts of the nodes of a cluster, however old.
+    pub(super) fn accounts_of(&self, cluster: ClusterId) -> impl Iterator<Item = &Account> {
+        let accounts = self.all().filter_map(|said| said.account.as_ref());
+        accounts.filter(move |account| account.cluster == cluster)
+    }
+
+    /// Notes that a member of a cluster is or was at this address.
+    pub(super) fn await_answer(&mut self, now: Time, address: &Address) {
+        if let Some(row) = self.row(now, address) {
+            row.is_awaited = true;
+        }
+    }
+
+    /// The addresses from which a new cluster needs an answer.
+    pub(super) fn awaited(&self) -> impl Iterator<Item = &Address> {
+        let awaited = self.rows.iter().filter(|(_, row)| row.is_awaited);
+        awaited.map(|(address, _)| address)
+    }
+
+    pub(super) fn is_awaited(&self, address: &Address) -> bool {
+        self.rows.get(address).is_some_and(|row| row.is_awaited)
+    }
+
+    /// Returns whether to answer an address now. Without the `interval`, two nodes would answer each other endlessly.
+    pub(super) fn take_turn(&mut self, now: Time, address: &Address, interval: Duration) -> bool {
+        let is_due = |row: &&mut Row| row.answered_at.is_none_or(|at| now.since(at) >= interval);
+        let row = self.row(now, address).filter(is_due);
+        row.map(|row| row.answered_at = Some(now)).is_some()
+    }
+}
+
+impl Row {
+    fn fresh(&self, now: Time) -> Option<&Said> {
+        let said = self.said.as_ref();
+        said.filter(|said| now.since(said.at) < ALIVE && !self.is_doubtful)
+    }
+
+    /// `None`: the identity has just left this address, so the statement may be older than the recorded one.
+    fn record(&mut self, now: Time, mut said: Said) -> Option<()> {
+        let has_left = |(identity, at)| identity == said.identity && now.since(at) < PATIENCE;
+        self.is_doubtful = self.former.is_some_and(has_left);
+        if self.is_doubtful {
+            return None;
+        }
+        match self.said.take() {
+            Some(before) if before.identity != said.identity => self.former = Some((before.identity, now)),
+            Some(before) if before.cluster == said.cluster => {
+                said.introduced = said.introduced.or(before.introduced);
+                // A relayed request has no account.
+                said.account = said.account.or(before.account.filter(|_| said.cluster.is_none()));
+            }
+            Some(_) | None => {}
+        }
+        self.said = Some(said);
+        Some(())
+    }
+}
