@@ -71,13 +71,13 @@ pub struct Incoming<D: Directory> {
     first: StoreNumber,
     /// Highest store number used so far.
     newest: StoreNumber,
-    current: Option<Receipt<D>>,
+    current: Option<Reception<D>>,
     received: ReceivedStores<D>,
     mender: Mender<D>,
 }
 
 /// An incomplete snapshot.
-struct Receipt<D: Directory> {
+struct Reception<D: Directory> {
     from: NodeId,
     snapshot: SnapshotNumber,
     intake: Intake<D::Base, D::Disk>,
@@ -146,7 +146,7 @@ impl<D: Directory> Incoming<D> {
         };
         let taken = match taken {
             Taken::Next(position) => {
-                self.current = Some(Receipt {
+                self.current = Some(Reception {
                     from,
                     snapshot,
                     intake,
@@ -202,7 +202,7 @@ impl<D: Directory> Incoming<D> {
     /// Continues the snapshot of this part, or begins it in place of an incomplete one.
     fn intake_for(&mut self, part: &Part, reserve_bytes: u64) -> Intake<D::Base, D::Disk> {
         let is_known =
-            |receipt: &mut Receipt<D>| (receipt.from, receipt.snapshot) == (part.from, part.snapshot);
+            |receipt: &mut Reception<D>| (receipt.from, receipt.snapshot) == (part.from, part.snapshot);
         if let Some(receipt) = self.current.take_if(is_known) {
             return receipt.intake;
         }

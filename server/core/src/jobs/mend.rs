@@ -63,7 +63,7 @@ struct Unopened<D: Directory> {
 }
 
 /// The number of a new store, and the disk space in bytes that it leaves free. `None`: a snapshot is being received.
-type Place = Option<(StoreNumber, u64)>;
+type NewStore = Option<(StoreNumber, u64)>;
 
 /// The jobs of `Output::Mend`.
 pub(super) struct Mender<D: Directory> {
@@ -112,7 +112,7 @@ impl<D: Directory> Mender<D> {
         &mut self,
         job: MendJob,
         files: &StoreFiles<D>,
-        place: Place,
+        place: NewStore,
     ) -> Result<Option<Mended>, StoreError> {
         let result = match job {
             MendJob::Begin {
@@ -211,7 +211,7 @@ impl<D: Directory> Mender<D> {
     }
 
     /// Completes the mend, or says what it lacks. The member that was asked last has stopped at the key `next`.
-    fn next_step(&mut self, next: Option<&Bytes>, place: Place) -> Result<Mended, StoreError> {
+    fn next_step(&mut self, next: Option<&Bytes>, place: NewStore) -> Result<Mended, StoreError> {
         let requests = |wanted: &dyn Fn(&Bytes) -> Option<WantedRows>| {
             Some((wanted(&Bytes::new())?, next.and_then(wanted)))
         };

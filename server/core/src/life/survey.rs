@@ -11,7 +11,7 @@ use super::{Directory, Fault, Purpose, Settings};
 use crate::data_directory::identity::{self, IdentityError};
 use crate::data_directory::{damage_record, origin, quarantine, stop};
 use crate::disk::Disk;
-use crate::internal::{Remains, Stop};
+use crate::internal::{RemainingFiles, Stop};
 use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment};
 use crate::membership::Membership;
 use crate::replica::{DamageRecord, Origin, Quarantine, Restored, RestoredLog};
@@ -346,13 +346,13 @@ pub fn members_in(disk: &impl Disk, flushed: Option<&FlushMetadata>) -> Vec<Memb
 }
 
 /// The readable part of files that a node cannot use; `None`: they name no cluster.
-pub(super) fn remains_in<D: Directory>(disk: &D::Disk, survey: &Survey<D>) -> Option<Remains> {
+pub(super) fn remains_in<D: Directory>(disk: &D::Disk, survey: &Survey<D>) -> Option<RemainingFiles> {
     let flushed = survey.flushed.as_ref();
     let membership = Membership::decode(&last_configuration(disk, flushed)?).ok()?;
     let in_log = ReadableLog::survey(disk).ok().and_then(|log| log.last_readable());
     let in_state = flushed.map(|flushed| (flushed.applied.term.0, flushed.applied.index.get()));
     let last = in_log.max(in_state).unwrap_or_default();
-    Some(Remains {
+    Some(RemainingFiles {
         membership,
         last,
         // A node that was behind may have applied entries that were never committed.

@@ -68,7 +68,10 @@ pub(crate) mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
     pub use crate::replica::interface::{Found, Replica, Start};
     pub use crate::replica::peers::standing::FOUNDING_WAIT;
-    pub(crate) use crate::replica::peers::standing::loss::Remains;
+    pub use crate::replica::peers::standing::loss::RemainingFiles;
+    pub use crate::replica::reading::ranges::MAX_RANGE_READS;
+    #[cfg(any(test, feature = "simulation"))]
+    pub use crate::replica::released::access;
     pub use crate::replica::shared::input::{Handled, Input, ReadOptions};
     pub use crate::replica::shared::mode::{Mode, Outage};
     pub use crate::replica::types::config::ReplicaSettings;

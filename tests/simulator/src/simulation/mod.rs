@@ -41,8 +41,8 @@
 //! clock.rs      clock of one node
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
-//! world/        machines, disks, clients, faults
-//! founding/     a smaller world: lost disks, moved and copied directories, renewals during stalls
+//! world/        machines, disks, clients, faults; in `scripted/`, the same world for scripts
+//! stories/      scripts with random moves: lost disks, moved and copied directories, renewals during stalls
 //! observer/     invariants I1 to I36
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
@@ -84,7 +84,6 @@ mod clock;
 mod damage;
 mod fault;
 mod floods;
-mod founding;
 mod jobs;
 pub mod marks;
 pub mod mutants;
@@ -102,6 +101,7 @@ mod search;
 mod shrink;
 pub mod speed;
 mod stalls;
+mod stories;
 mod swarm;
 pub mod sweep;
 mod tenants;
@@ -110,7 +110,6 @@ mod world;
 
 pub use fault::FaultKind;
 pub use floods::FloodPlan;
-pub use founding::run_founding;
 pub use jobs::JobPlan;
 pub use observer::Violation;
 pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};
@@ -124,4 +123,6 @@ pub use schedule::{
 };
 pub use search::{Found, in_parallel, run_worlds, search, search_until};
 pub use shrink::shrink;
+pub use stories::run_story_of;
 pub use tenants::{Call, Strike, TenantPlan};
+pub use world::scripted::{Cluster, DirectoryCopy, Results, Rot, Script};

@@ -17,6 +17,8 @@ struct Link {
     cuts: u32,
     /// Extra delay of each message, in microseconds.
     slower_us: u64,
+    /// Each message is also late by a random time up to this one, so messages overtake each other.
+    lag_us: u64,
     /// End of the current congestion. Messages sent before it arrive after it.
     clogged_until: Micros,
     /// Arrival time of the latest message. As on a TCP connection, messages stay in order unless reordering
@@ -51,6 +53,7 @@ impl Network {
                 rng: stream(plan.seed, Stream::Link, link as u64),
                 cuts: 0,
                 slower_us: 0,
+                lag_us: 0,
                 clogged_until: 0,
                 last_arrival: 0,
                 is_healed: false,
@@ -88,7 +91,9 @@ impl Network {
             return;
         }
         let at = link.arrival(now, plan);
-        let at = if chance_ppm(&mut link.rng, plan.reordered_ppm) {
+        let at = if link.lag_us > 0 {
+            at + link.rng.u64(..link.lag_us)
+        } else if chance_ppm(&mut link.rng, plan.reordered_ppm) {
             at + link.rng.u64(..=plan.reorder_us)
         } else {
             link.last_arrival = link.last_arrival.max(at);
@@ -113,6 +118,35 @@ impl Network {
     pub(crate) fn delay(&mut self, now: Micros, from: usize, to: usize) -> Micros {
         let plan = self.plan;
         self.link(from, to).arrival(now, &plan)
+    }
+
+    /// Each link with its two ends.
+    fn all(&mut self) -> impl Iterator<Item = (usize, usize, &mut Link)> {
+        let nodes = self.nodes;
+        (0..)
+            .zip(&mut self.links)
+            .map(move |(number, link)| (number / nodes, number % nodes, link))
+    }
+
+    pub(crate) fn set_cuts(&mut self, is_cut: impl Fn(usize, usize) -> bool) {
+        self.all()
+            .for_each(|(from, to, link)| link.cuts = is_cut(from, to).into());
+    }
+
+    pub(crate) fn set_delays(&mut self, delay_us: impl Fn(usize, usize) -> u64) {
+        self.plan.delay_us = 0;
+        self.all()
+            .for_each(|(from, to, link)| link.slower_us = delay_us(from, to));
+    }
+
+    pub(crate) fn set_lag(&mut self, sender: usize, most_us: u64) {
+        self.all()
+            .filter(|(from, ..)| *from == sender)
+            .for_each(|(.., link)| link.lag_us = most_us);
+    }
+
+    pub(crate) fn set_loss(&mut self, lost_ppm: u32) {
+        self.plan.lost_ppm = lost_ppm;
     }
 
     /// Applies `change` to every link from `from` to `to`.

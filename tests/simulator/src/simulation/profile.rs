@@ -11,17 +11,17 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::fault::FaultKind;
-use super::founding::{Story, run_story};
 use super::plan::{Ending, Plan};
 use super::random::{Stream, stream};
 use super::run::{Options, Outcome, run};
 use super::schedule::{Action, Scenario, Step};
+use super::stories::{Story, run_story};
 
 /// The draws that a run does not leave to its seed. The default fixes nothing.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Profile {
-    /// A story of the smaller world. The other fields do not apply to it.
+    /// A story. The other fields do not apply to it.
     story: Option<Story>,
     /// A file of `tests/schedules`. The seed then decides only delays and other details of the world.
     schedule: Option<String>,
@@ -129,7 +129,7 @@ impl Profile {
         tables.keys().map(named).collect()
     }
 
-    /// Returns the scenario of a seed; `None` for a story of the smaller world.
+    /// Returns the scenario of a seed; `None` for a story.
     ///
     /// # Errors
     /// If the schedule cannot be read, or `plan` does not fit a plan.

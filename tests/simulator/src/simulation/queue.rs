@@ -36,6 +36,11 @@ impl<T> Queue<T> {
         self.arranged += 1;
     }
 
+    /// The time of the next event.
+    pub(crate) fn next_time(&self) -> Option<Micros> {
+        self.order.peek().map(|Reverse((at, ..))| *at)
+    }
+
     /// Drops all events that `keeps` rejects.
     pub(crate) fn retain(&mut self, keeps: impl Fn(&T) -> bool) {
         let mut kept = Queue::new();

@@ -35,7 +35,7 @@ pub enum Reproducer {
     Profile(Box<Profile>),
     /// A crash at some boundary of a scenario.
     Sweep(Box<Sweep>),
-    /// A test of Raft or the core, which `tests/planted/run` runs.
+    /// A test of Raft or the core, or a scenario, which `tests/planted/run` runs.
     Test,
 }
 
@@ -78,8 +78,12 @@ impl Row {
                 .map(Box::new)
                 .map(Reproducer::Profile),
             "sweep" => sweep::named(name).map(Box::new).map(Reproducer::Sweep),
-            "raft" | "core" => Some(Reproducer::Test),
-            _ => return Err(format!("the kind {kind} is not profile, sweep, raft or core")),
+            "raft" | "core" | "script" => Some(Reproducer::Test),
+            _ => {
+                return Err(format!(
+                    "the kind {kind} is not profile, sweep, raft, core or script"
+                ));
+            }
         };
         Ok(Row {
             bug: mutants::named(bug)?,

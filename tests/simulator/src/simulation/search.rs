@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
-use super::founding::run_founding;
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
+use super::stories::run_story_of;
 
 /// Result of a search.
 #[derive(Clone, Debug, Default)]
@@ -68,7 +68,7 @@ pub fn in_parallel<T>(items: impl Iterator<Item = T> + Send, jobs: usize, work: 
 #[must_use]
 pub fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Outcome {
     let mut outcome = run(&Scenario::from_seed(seed), Options::with(mutant));
-    if let Some(founding) = run_founding(seed, Options::with(mutant)) {
+    if let Some(founding) = run_story_of(seed, Options::with(mutant)) {
         outcome.violations.extend(founding.violations);
         for (mark, count) in founding.marks {
             *outcome.marks.entry(mark).or_default() += count;

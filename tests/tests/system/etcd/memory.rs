@@ -436,7 +436,7 @@ fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
             put
         ]
     });
-    unread_answers_do_not_pile_up(async |cluster| send_call(cluster, "Txn", &txn).await);
+    unread_answers_do_not_pile_up(async |cluster| send_call(cluster, "Txn", &txn).await.await);
 }
 
 #[test]

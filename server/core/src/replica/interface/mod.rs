@@ -19,7 +19,7 @@ use raftkv_raft::simulation::mark;
 
 use super::formed::Formed;
 use super::peers::standing::bootstrap::Bootstrapped;
-use super::peers::standing::loss::Progress;
+use super::peers::standing::loss::RejoinProgress;
 use super::peers::standing::newcomer::Newcomer;
 use super::shared::outbox::Outbox;
 use super::shared::warnings::Reported;
@@ -41,7 +41,7 @@ pub struct Replica {
     /// See `Input::Warning`.
     reported: Reported,
     /// The repair of a node that has lost its log and was admitted again.
-    rejoin: Option<Progress>,
+    rejoin: Option<RejoinProgress>,
     /// Whether [`Output::Restart`] was given.
     has_left: bool,
     out: Outbox,

@@ -9,7 +9,7 @@ use raftkv_raft::{self as raft, Time};
 use super::{Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::formed::alarms::Alarms;
-use crate::replica::peers::standing::loss::Progress;
+use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::shared::mode::{Mode, Outage, SHUTTING_DOWN};
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::restart::Restart;
@@ -63,7 +63,7 @@ impl Replica {
     fn rejoin_repair(&self) -> Option<Repair> {
         match &self.phase {
             Phase::Newcomer(newcomer) => newcomer.repair(),
-            Phase::Creating { .. } | Phase::Formed(_) => self.rejoin.as_ref().map(Progress::repair),
+            Phase::Creating { .. } | Phase::Formed(_) => self.rejoin.as_ref().map(RejoinProgress::repair),
         }
     }
 

@@ -6,7 +6,7 @@ use raftkv_raft::{RestoreError, Time};
 use super::{Phase, Replica};
 use crate::log::LogDamage;
 use crate::replica::formed::Formed;
-use crate::replica::peers::standing::loss::Progress;
+use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::peers::standing::member::ignored_flags;
 use crate::replica::peers::standing::newcomer::Newcomer;
 use crate::replica::shared::core::Core;
@@ -107,7 +107,7 @@ impl Replica {
             Phase::Creating { .. } => {}
             Phase::Formed(formed) => {
                 if let Some(loss) = &found.loss {
-                    self.rejoin = Some(Progress::new(&loss.cause));
+                    self.rejoin = Some(RejoinProgress::new(&loss.cause));
                 }
                 if let Some(damage) = &found.discarded_log {
                     formed.discarding.log_discarded(damage);

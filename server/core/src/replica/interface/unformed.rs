@@ -6,7 +6,7 @@ use raftkv_raft::simulation::mark;
 use super::{Author, Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::peers::standing::bootstrap::Bootstrapped;
-use crate::replica::peers::standing::loss::Progress;
+use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::{Input, LogEvent, Output};
 
 impl Replica {
@@ -16,7 +16,7 @@ impl Replica {
         {
             if bootstrapped.admitted_as.is_some() {
                 mark("node let into a running cluster");
-                self.rejoin = newcomer.rejoining.cause().map(Progress::new);
+                self.rejoin = newcomer.rejoining.cause().map(RejoinProgress::new);
             }
             self.create_log(bootstrapped, Author::Another);
         }

@@ -39,7 +39,7 @@ pub(in crate::replica) use requests::AskedPage;
 
 /// Limit of the pending range reads, without its reserve. Further ones are refused as `Overloaded`. Each may return
 /// a page of 1 MiB.
-pub(crate) const MAX_RANGE_READS: usize = 64;
+pub const MAX_RANGE_READS: usize = 64;
 
 /// Number of the readers of listings that never count. A count has many steps, which would keep all of them busy.
 const READERS_WITHOUT_COUNTS: usize = 2;

@@ -3,6 +3,8 @@
 
 #![allow(deprecated)]
 
+#[cfg(any(test, feature = "simulation"))]
+pub mod access;
 mod events;
 mod node;
 

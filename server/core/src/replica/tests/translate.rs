@@ -10,7 +10,7 @@ use raftkv_raft::{
     Round, Stamp, Term, Verdict,
 };
 
-use super::cluster::Cluster;
+use crate::membership::Membership;
 use crate::replica::shared::translate::{UnreadableMessage, from_wire, to_wire};
 
 fn index(number: u64) -> Index {
@@ -42,7 +42,14 @@ fn entry(id: EntryId, kind: EntryKind, payload: Bytes) -> Entry {
 /// One message of every kind, and both values of each choice.
 fn every_message() -> Vec<Message> {
     let session = ReplicationSession(index(9));
-    let membership = Cluster::ready(1).membership(0).unwrap();
+    let member = |number: u64| raftkv_protocol::Member {
+        name: format!("node{number}").as_str().into(),
+        identity: NodeId(number),
+        address: format!("127.0.0.1:700{number}").as_str().into(),
+        http: None,
+        voter: true,
+    };
+    let membership = Membership::of(ClusterId(7), (1..=3).map(member).collect());
     let configuration = Entry {
         configuration: Some(Arc::new(membership.configuration())),
         ..entry(id(4, 8), EntryKind::Configuration, membership.encode())

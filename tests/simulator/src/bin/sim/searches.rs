@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use raftkv_simulator::simulation::sweep::{self, Sample};
 use raftkv_simulator::simulation::{
-    Found, Options, Outcome, Profile, Scenario, marks, run, run_founding, run_worlds, search_until, shrink,
+    Found, Options, Outcome, Profile, Scenario, marks, run, run_story_of, run_worlds, search_until, shrink,
     speed,
 };
 
@@ -38,7 +38,7 @@ fn has_held(outcome: &Outcome) -> bool {
 pub(crate) fn replay_seed(seed: u64, arguments: &Arguments) -> Result<bool, String> {
     let Some(profile) = arguments.profile()? else {
         return Ok(replay(&Scenario::from_seed(seed), arguments)
-            && run_founding(seed, options(arguments)).is_none_or(|outcome| has_held(&outcome)));
+            && run_story_of(seed, options(arguments)).is_none_or(|outcome| has_held(&outcome)));
     };
     Ok(match profile.scenario(seed)? {
         Some(scenario) => replay(&scenario, arguments),

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use raftkv_core::data_directory::{origin, stop};
 use raftkv_core::internal::{Output, Restart};
 use raftkv_core::replica::{LogEvent, Token};
 use raftkv_protocol::internal::Message;
@@ -47,6 +48,7 @@ impl World {
             let what = "a vote request that it refused restarted its election timer".to_owned();
             self.observer.violate("I20", Some(id.slot), what);
         }
+        self.check_poll_is_complete(id);
         self.publish_users(id);
         self.check_quarantine(id, &outputs);
         self.check_refusals(id, &outputs);
@@ -117,7 +119,12 @@ impl World {
     }
 
     fn carry_out(&mut self, id: ProcessId, effect: Output) {
-        self.check_builds(id.slot, &effect);
+        let Some(effect) = self.show_output(id, effect) else {
+            return;
+        };
+        if self.script.is_none() {
+            self.check_builds(id.slot, &effect);
+        }
         match effect {
             Output::Send { to, message } | Output::SendBulk { to, message } => {
                 self.send(id.slot, &to, Message::Peer(message))
@@ -127,7 +134,12 @@ impl World {
             Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
             // Handshakes are not simulated, and a probe changes only the text of the status.
             Output::Probe { .. } | Output::LogWarning(_) => {}
-            Output::RecordOrigin(_) => unreachable!("no simulated start has an origin"),
+            Output::RecordOrigin(moved) => {
+                self.survives(id, origin::store(&self.machines[id.slot].disk, moved));
+            }
+            Output::RecordStop(verdict) if self.script.is_some() => {
+                self.survives(id, stop::store(&self.machines[id.slot].disk, &verdict));
+            }
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
             // A recovery has left these machines behind, and the world does not start them again as they are.
@@ -228,6 +240,13 @@ impl World {
             return;
         }
         self.upgrades.sign(from, &mut message);
+        // No release sends or reads an account.
+        if self.upgrades.is_old(from) || self.upgrades.is_old(to) {
+            message = message.without_account();
+        }
+        if let Some(script) = &mut self.script {
+            script.note_message(from, to, &message);
+        }
         if let Message::Peer(PeerMessage::Raft(raft)) = &message {
             self.observer.sends(from, raft);
         }
@@ -320,6 +339,11 @@ impl World {
                     response,
                 },
             ),
+            Some(Waiting::Script) => {
+                let script = self.script.as_mut().expect("it has asked");
+                script.answers.insert(token, response);
+                script.answered.push(token);
+            }
             Some(Waiting::Operator(operation)) => self.operator_hears(id.slot, operation, &response),
             Some(Waiting::Node { origin, token }) => self.answer_forwarded(id.slot, origin, token, response),
             None => {

@@ -426,6 +426,7 @@ impl World {
                 | Waiting::Flood(_)
                 | Waiting::Operator(_)
                 | Waiting::Job(_)
+                | Waiting::Script
                 | Waiting::Backup(_) => {}
                 Waiting::Node { origin, token } => self.forward_lost(slot, origin, token),
             }

@@ -43,6 +43,13 @@ impl World {
         };
         process.forwards.insert(token);
         let left_us = u64::try_from(deadline.since(local).as_micros()).unwrap_or(u64::MAX);
+        if let Some((at, outcome)) = self.scripted_forward() {
+            let is_sent = !matches!(outcome, ForwardOutcome::NotSent);
+            self.end_forward(at, id, token, outcome);
+            if !is_sent {
+                return;
+            }
+        }
         let Some(to) = self.reached(id.slot, to) else {
             self.end_forward(self.now, id, token, ForwardOutcome::NotSent);
             return;

@@ -53,6 +53,7 @@ pub(super) enum Waiting {
     Operator(OperationId),
     Backup(PieceName),
     Job(JobRequest),
+    Script,
 }
 
 /// Running process.
@@ -245,6 +246,8 @@ pub(super) struct Machine {
     pub(super) slot: usize,
     pub(super) name: NodeName,
     pub(super) address: Address,
+    /// The settings that a script has given it.
+    pub(super) config: Option<NodeConfig>,
     pub(super) disk: SimulatedDisk,
     /// The same disk, with its LSM stores.
     pub(super) directory: SimulatedDirectory,
@@ -315,6 +318,7 @@ impl Machine {
             slot,
             name: NodeName::from(format!("node{}", slot + 1).as_str()),
             address: address(slot, 0),
+            config: None,
             directory: SimulatedDirectory::new(disk.clone()),
             disk,
             base: TwinBase::new(),
@@ -434,6 +438,9 @@ pub(super) fn identity(plan: &Plan, slot: usize, wipes: u32) -> NodeId {
 /// Returns the configuration of a node at its start.
 pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> NodeConfig {
     let machine = &machines[slot];
+    if let Some(config) = &machine.config {
+        return config.clone();
+    }
     let is_alone = slot == 0 && machine.life == 1;
     let named = match plan.operators.spares_come {
         SparesCome::Named if !is_alone => machines.len(),

@@ -38,6 +38,7 @@
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
 //! settle.rs         the cluster must come to rest
+//! scripted/         the same world, driven by a script
 //! wire.rs           encoding and hashing of messages
 //! ```
 
@@ -65,6 +66,7 @@ mod rejoins;
 mod requests;
 mod roster;
 mod scans;
+pub(crate) mod scripted;
 
 mod settle;
 mod snapshots;
@@ -98,6 +100,7 @@ use self::forwarding::ForwardedRequest;
 use self::jobs::{Job, JobStep};
 use self::machine::Machine;
 use self::operators::Operators;
+use self::scripted::Script;
 use self::settle::Settling;
 
 use self::store::StoreStep;
@@ -146,6 +149,8 @@ enum Happening {
     Poll(ProcessId),
     /// The deadline that a process set is reached.
     Timer(ProcessId),
+    /// An input that a script has delayed reaches its process.
+    Late(ProcessId, Box<Input>),
     /// A message arrives at a machine.
     Message {
         to: usize,
@@ -272,6 +277,7 @@ impl Happening {
         match self {
             Happening::Poll(process)
             | Happening::Timer(process)
+            | Happening::Late(process, _)
             | Happening::Synced(process)
             | Happening::MarkDue(process)
             | Happening::Read(process, _)
@@ -315,6 +321,8 @@ impl Happening {
 /// Simulated world of one run.
 pub(crate) struct World {
     scenario: Scenario,
+    /// `None`: the schedule of the scenario drives the world.
+    script: Option<Box<Script>>,
     now: Micros,
     queue: Queue<Happening>,
     machines: Vec<Machine>,
@@ -353,8 +361,16 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new(scenario: Scenario, out: Option<Box<dyn Out>>) -> World {
+        let mut world = World::idle(scenario, out);
+        world.arrange();
+        world
+    }
+
+    /// A world without events.
+    fn idle(scenario: Scenario, out: Option<Box<dyn Out>>) -> World {
         let plan = &scenario.plan;
-        let mut world = World {
+        World {
+            script: None,
             now: 0,
             queue: Queue::new(),
             machines: (0..plan.nodes).map(|slot| Machine::new(plan, slot)).collect(),
@@ -391,9 +407,7 @@ impl World {
             outputs_buffer: Vec::new(),
             happened: 0,
             scenario,
-        };
-        world.arrange();
-        world
+        }
     }
 
     fn arrange(&mut self) {
@@ -424,31 +438,33 @@ impl World {
 
     /// Processes events until the end of the run or the first violation.
     pub(crate) fn run(&mut self) {
-        while !self.is_over && self.observer.violations().is_empty() {
-            let Some((at, happening)) = self.queue.pop() else {
-                return;
-            };
-            self.now = at;
-            if let Some(slot) = happening.needs_running()
-                && self.machines[slot].paused_until > at
-            {
-                self.queue.push(self.machines[slot].paused_until, happening);
-                continue;
-            }
-            let Some(happening) = self.unless_hanging(happening) else {
-                continue;
-            };
-            self.observer.set_now(at);
-            self.happened += 1;
-            if self.happened > MOST_EVENTS {
-                self.observer.violate(
-                    "I19",
-                    None,
-                    format!("more than {MOST_EVENTS} events in one run: messages multiply without end"),
-                );
-            }
-            self.happen(happening);
+        while !self.is_over && self.observer.violations().is_empty() && self.queue.next_time().is_some() {
+            self.advance();
         }
+    }
+
+    /// Processes the next event, unless it has to wait.
+    fn advance(&mut self) {
+        let (at, happening) = self.queue.pop().expect("there is one");
+        self.now = at;
+        if let Some(slot) = happening.needs_running()
+            && self.machines[slot].paused_until > at
+        {
+            return self.queue.push(self.machines[slot].paused_until, happening);
+        }
+        let Some(happening) = self
+            .unless_hanging(happening)
+            .and_then(|one| self.unless_held(one))
+        else {
+            return;
+        };
+        self.observer.set_now(at);
+        self.happened += 1;
+        if self.happened > MOST_EVENTS {
+            let what = format!("more than {MOST_EVENTS} events in one run: messages multiply without end");
+            self.observer.violate("I19", None, what);
+        }
+        self.happen(happening);
     }
 
     fn happen(&mut self, happening: Happening) {
@@ -457,6 +473,7 @@ impl World {
             Happening::StepEnds(number) => self.step_ends(number),
             Happening::Poll(process) => self.poll(process),
             Happening::Timer(process) => self.timer(process),
+            Happening::Late(process, input) => self.deliver(process, *input),
             Happening::Message { to, message } => self.receive(to, *message),
             Happening::Reset { at, of } => self.connection_reset(at, of),
             Happening::Synced(process) => self.synced(process),
@@ -465,6 +482,8 @@ impl World {
             Happening::Store(process, step) => self.store_step(process, step),
 
             Happening::MakeLog(process, request) => self.make_log(process, &request),
+            // A script starts each process itself.
+            Happening::Start { .. } if self.script.is_some() => {}
             Happening::Start { slot, after } => self.start(slot, after),
             Happening::Forwarded(request) => self.forward_arrives(*request),
             Happening::ForwardEnds { at, token, outcome } => self.forward_ends(at, token, *outcome),
@@ -509,13 +528,19 @@ impl World {
 
     /// Passes an input to a process, if this incarnation still runs.
     fn handle(&mut self, id: ProcessId, input: impl Into<Input>) {
+        if let Some(input) = self.show_input(id, input.into()) {
+            self.deliver(id, input);
+        }
+    }
+
+    /// Like [`World::handle`], but no script delays the input.
+    fn deliver(&mut self, id: ProcessId, input: Input) {
         let machine = &mut self.machines[id.slot];
         let local = machine.clock.local(self.now);
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
         process.handled += 1;
-        let input = input.into();
         let too_much = process.space.note(&process.node, local, &input);
         process.node.handle(local, input);
         let last = process.node.raft().map(|raft| raft.last().index.get());

@@ -80,10 +80,10 @@ impl World {
         // Reads and watches accepted before the quarantine may still complete in that incarnation.
         let is_served = process.life > since
             && outputs.iter().any(|effect| match effect {
-                // Every node reports its status and its members.
+                // Every node reports its status, its members and its scrub.
                 Output::Answer { response, .. } => !matches!(
                     response.outcome,
-                    Ok(Answer::Status(_) | Answer::Roster(_)) | Err(_)
+                    Ok(Answer::Status(_) | Answer::Roster(_) | Answer::Scrub(_)) | Err(_)
                 ),
                 other => matches!(other, Output::BeginWatch(_)),
             });

@@ -223,6 +223,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::CheckRest => true,
         Happening::Poll(_)
         | Happening::Timer(_)
+        | Happening::Late(..)
         | Happening::Reset { .. }
         | Happening::Synced(_)
         | Happening::MarkDue(_)

@@ -29,6 +29,7 @@ impl World {
             | Waiting::Flood(_)
             | Waiting::Operator(_)
             | Waiting::Job(_)
+            | Waiting::Script
             | Waiting::Backup(_) => Hop::First,
             Waiting::Node { .. } => Hop::Last,
         };

@@ -16,7 +16,6 @@ use super::store::StoreStep;
 use super::watch_threads::Order;
 use super::workers::{Job, Worker};
 use super::{ProcessId, World};
-use crate::simulation::plan::Plan;
 use crate::simulation::schedule::Remains;
 
 /// One in this many snapshots finds a disk without room for a second copy.
@@ -34,9 +33,7 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(plan: &Plan, directory: SimulatedDirectory, current: StoreNumber) -> Snapshots {
-        // A snapshot has several parts, but arrives within the time that a healed cluster has to come to rest.
-        let part_bytes = (plan.disk.segment_size_bytes * 4) as usize;
+    pub(super) fn new(part_bytes: usize, directory: SimulatedDirectory, current: StoreNumber) -> Snapshots {
         let incoming = Incoming::new(directory, current);
         Snapshots {
             outgoing: Arc::new(Mutex::new(Outgoing::new(part_bytes))),
@@ -45,6 +42,13 @@ impl Snapshots {
             lacks_room: false,
             installed: None,
         }
+    }
+
+    pub(super) fn is_receiving(&self) -> bool {
+        self.incoming
+            .try_lock()
+            .ok()
+            .is_none_or(|incoming| incoming.is_busy())
     }
 
     pub(super) fn is_sending(&self) -> bool {
@@ -123,7 +127,11 @@ impl World {
                 let intact = (!process.node.is_state_damaged()).then_some(files);
                 // Such a reserve leaves room for a difference only.
                 let is_tight = machine.store_rng.u32(..TIGHT_ONE_IN) == 0;
-                let reserve_bytes = if is_tight { (1 << 40) + 1 } else { 0 };
+                let reserve_bytes = match self.script {
+                    Some(_) => process.node.settings().retention.reserve_bytes,
+                    None if is_tight => (1 << 40) + 1,
+                    None => 0,
+                };
                 let job = job_on(incoming, id, sync_us / 4, move |incoming, incidents| {
                     incoming
                         .take(&part, intact.as_ref(), reserve_bytes, incidents)

@@ -17,6 +17,9 @@ pub(super) const START_AGAIN_US: Micros = 500_000;
 /// Wall-clock time at the start of the world, in microseconds since 1970.
 const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
 
+/// Size of the parts of a snapshot in a script, whose states are tiny.
+const SCRIPTED_PART_BYTES: usize = 200;
+
 fn is_waiting(opened: &Opened<SimulatedDirectory>) -> bool {
     let loss = opened.found.loss.as_ref();
     loss.is_some_and(|loss| loss.files == DamagedFiles::InPlace)
@@ -30,7 +33,7 @@ impl World {
             return;
         }
         machine.life += 1;
-        let (life, identity) = (machine.life, machine.identity);
+        let identity = machine.identity;
         if !machine.is_left_out {
             self.observer.identity_drawn(slot, identity.0);
         }
@@ -57,7 +60,7 @@ impl World {
         }
         self.follow_identity(slot, &opened);
         self.check_directory(slot, opened.restored.as_ref());
-        self.run_process(slot, life, opened);
+        self.run_process(slot, opened, |_| {});
     }
 
     /// Returns whether a node may ask for its place beside its files. Otherwise it stays down, or starts again.
@@ -114,8 +117,14 @@ impl World {
             .push(self.now + START_AGAIN_US, Happening::Start { slot, after });
     }
 
-    fn run_process(&mut self, slot: usize, life: Life, opened: Opened<SimulatedDirectory>) {
-        let is_stand_in = opened.damage.is_some();
+    /// Runs a process on an open directory. `prepare` can change its start.
+    pub(super) fn run_process(
+        &mut self,
+        slot: usize,
+        opened: Opened<SimulatedDirectory>,
+        prepare: impl FnOnce(&mut Start),
+    ) {
+        let (life, is_stand_in) = (self.machines[slot].life, opened.damage.is_some());
         let Opened {
             log,
             store,
@@ -154,18 +163,27 @@ impl World {
         let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));
         let machine = &mut self.machines[slot];
         let local = machine.clock.local(self.now);
-        match Replica::new(Start {
+        let mut start = Start {
             settings,
             restored,
             found,
             seed,
             now: local,
-        }) {
+        };
+        prepare(&mut start);
+        // A snapshot has several parts, but arrives within the time that a healed cluster has to come to rest.
+        let part_bytes = match self.script {
+            Some(_) => SCRIPTED_PART_BYTES,
+            None => plan.disk.segment_size_bytes as usize * 4,
+        };
+        match Replica::new(start) {
             Ok(mut node) => {
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
-                // own clock.
-                let origin_us = WORLD_BEGINS_US + self.now - local.0;
-                node.handle(local, Input::WallClock { origin_us });
+                // own clock. A script sets it itself.
+                if self.script.is_none() {
+                    let origin_us = WORLD_BEGINS_US + self.now - local.0;
+                    node.handle(local, Input::WallClock { origin_us });
+                }
                 let cause = machine.damage.cause();
                 assert!(
                     !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
@@ -177,7 +195,7 @@ impl World {
                     node,
                     log,
                     (store, history),
-                    Snapshots::new(plan, machine.directory.clone(), store),
+                    Snapshots::new(part_bytes, machine.directory.clone(), store),
                     plan.watches.settings(),
                 ));
                 let id = ProcessId { slot, life };

@@ -99,7 +99,9 @@ impl World {
     pub(super) fn begin_store(&mut self, id: ProcessId) {
         self.check_whole_state(id);
         self.tend_values(id);
-        self.arrange_store_step(id, MEASURE_EVERY_US / 10, StoreStep::Measure);
+        if self.script.is_none() {
+            self.arrange_store_step(id, MEASURE_EVERY_US / 10, StoreStep::Measure);
+        }
         if self.scenario.plan.store.scan_pause_us > 0 {
             let pause_us = self.scenario.plan.store.scan_pause_us;
             self.arrange_store_step(id, pause_us, StoreStep::Scan(Scan::Begins));

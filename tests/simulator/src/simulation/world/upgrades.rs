@@ -30,7 +30,7 @@ const PATIENCE_US: Micros = 1_000_000;
 pub(super) struct Upgrades {
     rng: Rng,
     /// The highest cluster version of each machine's build.
-    highest: Vec<ClusterVersion>,
+    pub(super) highest: Vec<ClusterVersion>,
     /// The highest cluster version of the old build.
     old: ClusterVersion,
     /// The operator does not go back after the first attempt to raise the version.
@@ -75,7 +75,7 @@ impl Upgrades {
         }
     }
 
-    fn is_old(&self, slot: usize) -> bool {
+    pub(super) fn is_old(&self, slot: usize) -> bool {
         self.highest[slot] < ClusterVersion::HIGHEST
     }
 }

@@ -25,12 +25,12 @@ pub(crate) struct Census<'a> {
     has_lost_itself: bool,
     /// Number of the running members with files of this cluster.
     sources: usize,
-    fullest: Option<Source<'a>>,
+    fullest: Option<Holder<'a>>,
 }
 
 /// The files of a running node, ordered by their worth for a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Source<'a> {
+struct Holder<'a> {
     /// Whether it has committed entries that the others have lost, whatever their terms are (R109).
     has_lost_writes: bool,
     /// Term and index of the last readable entry.
@@ -73,7 +73,7 @@ impl<'a> Census<'a> {
                     }),
                 ),
             };
-            let source = last.map(|last| Source {
+            let source = last.map(|last| Holder {
                 has_lost_writes: account
                     .is_some_and(|account| account.condition == Condition::Stopped(StopCause::OtherHistory)),
                 last,
@@ -117,7 +117,7 @@ impl<'a> Census<'a> {
 
     fn recovery(&self) -> String {
         match self.fullest {
-            Some(Source { last: (_, index), is_intact, name, .. }) => format!(
+            Some(Holder { last: (_, index), is_intact, name, .. }) => format!(
                 "run `server recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
                  (entry {index}), and keep the other directories{}",
                 if is_intact { "" } else { " --salvage" },

@@ -26,7 +26,7 @@ use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeName};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
-use super::rivals::{Records, Rival, rival, yields};
+use super::rivals::{OwnLog, Rival, rival, yields};
 use super::statements::{Introduced, Said, Statements};
 use crate::replica::shared::members::others;
 
@@ -40,7 +40,7 @@ pub(super) struct Own<'a> {
     pub(super) peers: &'a [Peer],
     pub(super) listening_until: Time,
     /// `None`: it has no log.
-    pub(super) records: Option<Records<'a>>,
+    pub(super) records: Option<OwnLog<'a>>,
 }
 
 /// The name and the address of a node.
@@ -68,13 +68,13 @@ pub(super) enum Obstacle {
     Began(Peer),
     Foreign(Peer, ClusterId),
     OtherList(Peer),
-    /// This restored peer begins the cluster, and this node is to join it.
+    /// This restored peer begins the cluster, and will admit this empty node.
     Ahead(NodeName),
     /// The node at this address has a cluster, or may have one.
     Objector(Address),
     Listening,
     Missing(Vec<Peer>),
-    /// This peer is equal, and has a smaller name.
+    /// This peer has the same data, and a smaller name or the address of `--join`.
     NotFirst(NodeName),
 }
 
@@ -84,7 +84,7 @@ pub(super) const LISTENING: &str =
 
 /// The meaning of a peer's statement.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Answer<'a> {
+pub(super) enum Stance<'a> {
     Silent,
     /// It has the same data and list, and has not begun.
     Equal {
@@ -107,7 +107,7 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
     }
     let answers = own.answers(statements, now);
     planted!("forming_without_every_peer" => let answers = {
-        let agreed = Vec::from_iter(answers.iter().filter(|(_, answer)| matches!(answer, Answer::Equal { names_us: true, .. })).cloned());
+        let agreed = Vec::from_iter(answers.iter().filter(|(_, answer)| matches!(answer, Stance::Equal { names_us: true, .. })).cloned());
         let is_first = own.records.is_none() && own.peers.iter().all(|(name, _)| *name > own.node.name);
         if is_first && agreed.len() * 2 >= answers.len() { agreed } else { answers }
     });
@@ -116,7 +116,7 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
     }
     if let Some(records) = &own.records {
         let awaits_peers =
-            !answers.is_empty() && !answers.iter().any(|(_, one)| matches!(one, Answer::Joins));
+            !answers.is_empty() && !answers.iter().any(|(_, one)| matches!(one, Stance::Joins));
         return rival(own.node, records, statements, now)
             .map_or(Standing::TakePart { awaits_peers }, Standing::GiveWay);
     }
@@ -133,20 +133,20 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
 }
 
 /// The first of the obstacles in their order.
-fn obstacle(own: &Own<'_>, answers: &[(Peer, Answer<'_>)], said: &Statements, now: Time) -> Option<Obstacle> {
+fn obstacle(own: &Own<'_>, answers: &[(Peer, Stance<'_>)], said: &Statements, now: Time) -> Option<Obstacle> {
     let (is_empty, has_begun) = (own.records.is_none(), own.has_begun());
     let (mut obstacles, mut missing) = (Vec::new(), Vec::new());
     for (peer, answer) in answers.iter().cloned() {
         match answer {
-            Answer::Began(_) if !has_begun => obstacles.push(Obstacle::Began(peer)),
-            Answer::Began(other) | Answer::Foreign(other) => obstacles.push(Obstacle::Foreign(peer, other)),
+            Stance::Began(_) if !has_begun => obstacles.push(Obstacle::Began(peer)),
+            Stance::Began(other) | Stance::Foreign(other) => obstacles.push(Obstacle::Foreign(peer, other)),
             _ if has_begun => {}
-            Answer::OtherList => obstacles.push(Obstacle::OtherList(peer)),
-            Answer::Ahead => obstacles.push(Obstacle::Ahead(peer.0)),
-            Answer::Silent | Answer::Equal { names_us: false, .. } => missing.push(peer),
-            Answer::Joins if is_empty => missing.push(peer),
-            Answer::Equal { .. } if peer.0 < own.node.name => obstacles.push(Obstacle::NotFirst(peer.0)),
-            Answer::Equal { .. } | Answer::Follows | Answer::Joins => {}
+            Stance::OtherList => obstacles.push(Obstacle::OtherList(peer)),
+            Stance::Ahead if is_empty => obstacles.push(Obstacle::Ahead(peer.0)),
+            Stance::Ahead => obstacles.push(Obstacle::NotFirst(peer.0)),
+            _ if answer.is_missing(is_empty) => missing.push(peer),
+            Stance::Equal { .. } if peer.0 < own.node.name => obstacles.push(Obstacle::NotFirst(peer.0)),
+            _ => {}
         }
     }
     obstacles.extend((!missing.is_empty()).then_some(Obstacle::Missing(missing)));
@@ -157,10 +157,16 @@ fn obstacle(own: &Own<'_>, answers: &[(Peer, Answer<'_>)], said: &Statements, no
     obstacles.into_iter().min()
 }
 
-impl<'a> Answer<'a> {
+impl<'a> Stance<'a> {
+    /// Returns whether a node still waits for this peer. A restored cluster can begin without one that will join.
+    pub(super) fn is_missing(self, is_empty: bool) -> bool {
+        matches!(self, Stance::Silent | Stance::Equal { names_us: false, .. })
+            || (is_empty && matches!(self, Stance::Joins))
+    }
+
     pub(super) fn equal(self) -> Option<&'a Introduction> {
         match self {
-            Answer::Equal { node, .. } => Some(node),
+            Stance::Equal { node, .. } => Some(node),
             _ => None,
         }
     }
@@ -172,7 +178,7 @@ impl Own<'_> {
     }
 
     /// Each peer, under the name that it gives itself if `--peers` lacks it.
-    pub(super) fn answers<'a>(&self, statements: &'a Statements, now: Time) -> Vec<(Peer, Answer<'a>)> {
+    pub(super) fn answers<'a>(&self, statements: &'a Statements, now: Time) -> Vec<(Peer, Stance<'a>)> {
         let answer_of = |(name, address): &Peer| {
             // A cluster that has begun keeps an obstacle until the next answer.
             let said = match self.has_begun() {
@@ -187,9 +193,9 @@ impl Own<'_> {
                     self.records.is_none() && other.node.name == *name && !other.asks_to_join
                 }) =>
                 {
-                    Answer::OtherList
+                    Stance::OtherList
                 }
-                None => Answer::Silent,
+                None => Stance::Silent,
             };
             let given = said.filter(|_| !is_listed(self.node, address));
             (
@@ -200,36 +206,36 @@ impl Own<'_> {
         self.peers.iter().map(answer_of).collect()
     }
 
-    pub(super) fn answer<'a>(&self, said: &'a Said) -> Answer<'a> {
+    pub(super) fn answer<'a>(&self, said: &'a Said) -> Stance<'a> {
         let Some(introduced) = &said.introduced else {
-            return Answer::Silent;
+            return Stance::Silent;
         };
         let (ours, theirs) = (self.node, &introduced.node);
-        let equal = |named: &[_]| Answer::Equal {
+        let equal = |named: &[_]| Stance::Equal {
             node: theirs,
             names_us: named.contains(&ours.identity),
         };
         let has_our_entries = theirs.peers.iter().all(|peer| ours.peers.contains(peer));
         match (said.cluster, &self.records) {
-            (None, Some(_)) if lists_agree(ours, theirs) => Answer::Follows,
+            (None, Some(_)) if lists_agree(ours, theirs) => Stance::Follows,
             (None, None) if lists_agree(ours, theirs) && has_our_entries => equal(&theirs.heard),
-            (None, _) if !is_listed(ours, &theirs.address) => Answer::Joins,
-            (None, _) if introduced.asks_to_join && others(theirs).next().is_none() => Answer::Joins,
-            (None, _) => Answer::OtherList,
-            (Some(_), None) if introduced.is_unused() => Answer::Ahead,
-            (Some(cluster), None) => Answer::Foreign(cluster),
-            (Some(cluster), Some(records)) if cluster == records.members.cluster => Answer::Follows,
-            (Some(_), Some(records)) if yields(ours, records, said, introduced) => Answer::Joins,
+            (None, _) if !is_listed(ours, &theirs.address) => Stance::Joins,
+            (None, _) if introduced.asks_to_join && others(theirs).next().is_none() => Stance::Joins,
+            (None, _) => Stance::OtherList,
+            (Some(_), None) if introduced.is_unused() => Stance::Ahead,
+            (Some(cluster), None) => Stance::Foreign(cluster),
+            (Some(cluster), Some(records)) if cluster == records.members.cluster => Stance::Follows,
+            (Some(_), Some(records)) if yields(ours, records, said, introduced) => Stance::Joins,
             (Some(cluster), Some(records)) => match &introduced.restore {
                 Some(restore) if Some(restore.origin) == records.origin => match restore.has_begun {
                     false if lists_agree(ours, theirs) => equal(&restore.waiting),
-                    false if lists(theirs, ours) && !lists(ours, theirs) => Answer::Follows,
-                    false if self.joins => Answer::Ahead,
-                    false => Answer::OtherList,
-                    true if self.would_be_admitted(introduced) => Answer::Began(cluster),
-                    true => Answer::Foreign(cluster),
+                    false if lists(theirs, ours) && !lists(ours, theirs) => Stance::Follows,
+                    false if self.joins => Stance::Ahead,
+                    false => Stance::OtherList,
+                    true if self.would_be_admitted(introduced) => Stance::Began(cluster),
+                    true => Stance::Foreign(cluster),
                 },
-                Some(_) | None => Answer::Foreign(cluster),
+                Some(_) | None => Stance::Foreign(cluster),
             },
         }
     }

@@ -19,18 +19,18 @@ pub struct DataLoss {
     pub members: Vec<Address>,
     /// Whether the files are intact, and their member was removed or replaced.
     pub(crate) was_removed: bool,
-    pub(crate) remains: Option<Remains>,
+    pub(crate) remains: Option<RemainingFiles>,
 }
 
 /// What is readable of the files beside which a node waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Remains {
+pub struct RemainingFiles {
     /// Their last configuration.
-    pub(crate) membership: Membership,
+    pub membership: Membership,
     /// Term and index of their last entry.
-    pub(crate) last: (u64, u64),
+    pub last: (u64, u64),
     /// Whether nothing suggests that their state has left the history of the cluster.
-    pub(crate) is_state_trusted: bool,
+    pub is_state_trusted: bool,
 }
 
 impl DataLoss {
@@ -58,11 +58,11 @@ pub enum DamagedFiles {
 
 /// The repair of a node that was admitted.
 #[derive(Debug)]
-pub(crate) struct Progress(Repair);
+pub(crate) struct RejoinProgress(Repair);
 
-impl Progress {
-    pub(crate) fn new(cause: &str) -> Progress {
-        Progress(Repair::new(RepairKind::Rejoin, cause, RepairStep::CatchingUp))
+impl RejoinProgress {
+    pub(crate) fn new(cause: &str) -> RejoinProgress {
+        RejoinProgress(Repair::new(RepairKind::Rejoin, cause, RepairStep::CatchingUp))
     }
 
     pub(crate) fn repair(&self) -> Repair {

@@ -22,7 +22,7 @@ use raftkv_raft::simulation::{mark, planted};
 
 use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
-use super::decision::{Answer, Obstacle, Own, Peer, Standing, decide, is_listed, lists};
+use super::decision::{Obstacle, Own, Peer, Stance, Standing, decide, is_listed, lists};
 use super::statements::Statements;
 use super::{CALL_INTERVAL, Logged, PATIENCE, REPEAT_INTERVAL, send, send_version};
 use crate::replica::shared::members::others;
@@ -181,7 +181,7 @@ impl Newcomer {
         let is_known = is_listed(&self.ours, address);
         let said = self.statements.last_at(address).expect("it has been heard");
         let answer = self.own().answer(said);
-        let (is_equal, is_unused) = (answer.equal().is_some(), matches!(answer, Answer::Ahead));
+        let (is_equal, is_unused) = (answer.equal().is_some(), matches!(answer, Stance::Ahead));
         let Some(formed) = &theirs.formed else {
             if self.rejoining.loss.is_some() && self.peers.is_empty() {
                 return;

@@ -17,7 +17,7 @@ use crate::membership::Membership;
 
 /// What a member knows about its own cluster.
 #[derive(Debug)]
-pub(super) struct Records<'a> {
+pub(super) struct OwnLog<'a> {
     /// The restore or recovery that has created it. Directories with equal data have the same one.
     pub(super) origin: Option<u64>,
     /// Whether it has been allowed to serve since then.
@@ -66,7 +66,7 @@ pub(super) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
 }
 
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
-pub(super) fn yields(node: &Introduction, own: &Records<'_>, said: &Said, list: &Introduced) -> bool {
+pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
     let has_stopped = said.condition() == Some(Condition::Stopped(StopCause::GaveWay));
     let will_stop = said.account.is_some() && list.has_place_of(node);
     planted!("successor_gives_way_to_the_dead" => return false);
@@ -75,7 +75,7 @@ pub(super) fn yields(node: &Introduction, own: &Records<'_>, said: &Said, list: 
 
 pub(super) fn rival(
     node: &Introduction,
-    own: &Records<'_>,
+    own: &OwnLog<'_>,
     statements: &Statements,
     now: Time,
 ) -> Option<Rival> {

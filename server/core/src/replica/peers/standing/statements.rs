@@ -17,7 +17,7 @@ use crate::replica::shared::presences::MAX_ADDRESSES;
 /// What the nodes at other addresses have said about themselves.
 #[derive(Debug, Default)]
 pub(crate) struct Statements {
-    rows: BTreeMap<Address, Row>,
+    rows: BTreeMap<Address, Sender>,
     /// The last introduction of any node with a log. It outlasts the directory of its sender.
     last_list: Option<Introduced>,
     /// The highest cluster versions of newcomers. Such a report precedes each statement, and names no address.
@@ -25,7 +25,7 @@ pub(crate) struct Statements {
 }
 
 #[derive(Debug, Default)]
-struct Row {
+struct Sender {
     said: Option<Said>,
     /// The identity that was there before, and the time of the change.
     former: Option<(NodeId, Time)>,
@@ -142,7 +142,7 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
 }
 
 impl Statements {
-    /// Records what an input says about its sender, and returns the input without its account. `None`: it is a statement
+    /// OwnLog what an input says about its sender, and returns the input without its account. `None`: it is a statement
     /// that cannot be recorded now, so it counts as lost.
     pub(crate) fn hear(&mut self, now: Time, input: Input) -> Option<Input> {
         let (input, account, predecessors) = match input {
@@ -196,7 +196,7 @@ impl Statements {
     }
 
     /// The row of an address; `None`: there are too many.
-    fn row(&mut self, now: Time, address: &Address) -> Option<&mut Row> {
+    fn row(&mut self, now: Time, address: &Address) -> Option<&mut Sender> {
         if self.rows.len() >= MAX_ADDRESSES && !self.rows.contains_key(address) {
             self.rows
                 .retain(|_, row| row.is_awaited || row.fresh(now).is_some());
@@ -269,13 +269,13 @@ impl Statements {
 
     /// Returns whether to answer an address now. Without the `interval`, two nodes would answer each other endlessly.
     pub(super) fn take_turn(&mut self, now: Time, address: &Address, interval: Duration) -> bool {
-        let is_due = |row: &&mut Row| row.answered_at.is_none_or(|at| now.since(at) >= interval);
+        let is_due = |row: &&mut Sender| row.answered_at.is_none_or(|at| now.since(at) >= interval);
         let row = self.row(now, address).filter(is_due);
         row.map(|row| row.answered_at = Some(now)).is_some()
     }
 }
 
-impl Row {
+impl Sender {
     fn fresh(&self, now: Time) -> Option<&Said> {
         let said = self.said.as_ref();
         said.filter(|said| now.since(said.at) < ALIVE && !self.is_doubtful)

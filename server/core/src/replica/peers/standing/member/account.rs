@@ -9,7 +9,7 @@ use raftkv_raft::{self as raft, Index, Time};
 
 use super::super::census::{Adviser, Census};
 use super::super::decision::Own;
-use super::super::rivals::{Ground, Records};
+use super::super::rivals::{Ground, OwnLog};
 use crate::membership::Membership;
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
@@ -23,7 +23,7 @@ const YOUNG: Duration = Duration::from_secs(3600);
 
 impl Core {
     /// The announcement of this node's address and incarnation.
-    pub(crate) fn presence(&self) -> Presence {
+    pub(super) fn presence(&self) -> Presence {
         let ours = &self.config.introduction;
         Presence {
             cluster: self.members.current().cluster,
@@ -153,7 +153,7 @@ impl Peers {
             joins: core.config.join.is_some(),
             peers: if is_stopped { &[] } else { &restoring.peers },
             listening_until: restoring.listening_until,
-            records: Some(Records {
+            records: Some(OwnLog {
                 origin: restoring.origin.map(Origin::id),
                 has_begun: is_stopped || !restoring.is_unused(),
                 members: core.members.current(),

@@ -32,7 +32,7 @@ use crate::replica::{LogEvent, Warning, WarningKind};
 
 /// What a process with the identity of a member is.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum Ruling {
     Itself,
     /// It has missed the committed move to this address.
     Outdated(Address),
@@ -148,16 +148,16 @@ impl Peers {
         let (stored, incarnation) = (stored.address.clone(), presence.incarnation);
         let verdict = self.judge_by_records(core, now, presence, residence);
         let status = match verdict.unwrap_or_else(|| self.judge_by_life(core, now, presence, stored)) {
-            Verdict::Outdated(address) => {
+            Ruling::Outdated(address) => {
                 mark("former machine of a moved member refused");
                 return out.send(&presence.address, NodeMessage::Outdated { incarnation, address });
             }
-            Verdict::Duplicate(address) => {
+            Ruling::Duplicate(address) => {
                 mark("second process with a member's identity refused");
                 MembershipStatus::Duplicate { address }
             }
-            Verdict::Unsure => return mark("presence at another address than the stored one heard out"),
-            Verdict::Itself => {
+            Ruling::Unsure => return mark("presence at another address than the stored one heard out"),
+            Ruling::Itself => {
                 self.take_note(core, now, presence, condition, out);
                 let term_start = term_start.map(|(term, index)| (raft::Term(term), raft::Index::new(index)));
                 if let Some((term, Some(index))) = term_start {
@@ -183,7 +183,7 @@ impl Peers {
         now: Time,
         presence: &Presence,
         seen: Option<&Residence>,
-    ) -> Option<Verdict> {
+    ) -> Option<Ruling> {
         planted!("outdated_process_welcomed" => return None);
         let missed = |as_of| {
             let record = core.residence(presence.identity, as_of)?;
@@ -191,31 +191,31 @@ impl Peers {
         };
         let latest = missed(core.raft.last().index);
         if let Some(address) = missed(core.raft.commit()).filter(|_| latest.is_some()) {
-            return Some(Verdict::Outdated(address));
+            return Some(Ruling::Outdated(address));
         }
         // That move may not be committed. A process at a third address may have moved again before it received the entry.
         if let Some(address) = latest.filter(|_| seen.is_some_and(|seen| seen.address == presence.address)) {
-            return Some(Verdict::Duplicate(address));
+            return Some(Ruling::Duplicate(address));
         }
         // It may have seen a move that the process which is known so far has missed.
         let known = core.presences.address(presence.identity)?;
         let is_newer = has_missed(known, self.statements.at(now, known)?.residence(), seen);
-        (is_newer && !mutant("first_speaker_keeps_the_identity")).then_some(Verdict::Itself)
+        (is_newer && !mutant("first_speaker_keeps_the_identity")).then_some(Ruling::Itself)
     }
 
     /// Judges a process by the one that is known to be alive, if there is one.
-    fn judge_by_life(&mut self, core: &mut Core, now: Time, presence: &Presence, stored: Address) -> Verdict {
+    fn judge_by_life(&mut self, core: &mut Core, now: Time, presence: &Presence, stored: Address) -> Ruling {
         let process = (presence.identity, presence.address.clone());
         let is_copy = self.member.copies.contains(&process);
         if is_copy && presence.address != stored && !mutant("copy_forgotten_by_the_members") {
             self.hear_copy(presence, now);
-            return Verdict::Duplicate(stored);
+            return Ruling::Duplicate(stored);
         }
         let Some(seen) = core.presences.seen.get_mut(&presence.identity).filter(|seen| {
             let is_other = seen.address != presence.address && seen.incarnation != Some(presence.incarnation);
             is_other && seen.heard.is_some_and(|heard| now.since(heard) < ALIVE)
         }) else {
-            return Verdict::Itself;
+            return Ruling::Itself;
         };
         seen.contender
             .take_if(|other| other.incarnation != presence.incarnation);
@@ -225,9 +225,9 @@ impl Peers {
             since: now,
         });
         let verdict = match seen.incarnation {
-            Some(_) => Verdict::Duplicate(seen.address.clone()),
-            None if now.since(contender.since) > TELL_INTERVAL * 2 => return Verdict::Itself,
-            None => Verdict::Unsure,
+            Some(_) => Ruling::Duplicate(seen.address.clone()),
+            None if now.since(contender.since) > TELL_INTERVAL * 2 => return Ruling::Itself,
+            None => Ruling::Unsure,
         };
         planted!("copy_inferred_from_announcements" => self.hear_copy(presence, now));
         verdict

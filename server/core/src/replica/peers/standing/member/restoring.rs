@@ -21,7 +21,7 @@ use raftkv_raft::simulation::planted;
 use raftkv_raft::{Entry, EntryKind, Time};
 
 use super::super::PATIENCE;
-use super::super::decision::{Answer, LISTENING, Obstacle, Peer, enumerate, is_listed};
+use super::super::decision::{LISTENING, Obstacle, Peer, Stance, enumerate, is_listed};
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::{is_only_voter, others};
@@ -30,7 +30,7 @@ use crate::replica::shared::presences::{MAX_ADDRESSES, Part};
 use crate::replica::{LogEvent, Origin};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum Onset {
     Waiting,
     /// The node campaigns, but would wait again after a crash.
     Starting,
@@ -45,7 +45,7 @@ pub(crate) struct Restoring {
     pub(super) origin: Option<Origin>,
     /// The revisions before and after the latest run of changes that the leader's own entries have caused.
     expiries: (Revision, Revision),
-    stage: Stage,
+    stage: Onset,
     /// The nodes that it knows of; empty unless this node is the only voter that its restored cluster ever had.
     pub(super) peers: Vec<Peer>,
     /// The nodes that have waited with the same data, and are no members yet. They are admitted without an operator.
@@ -62,7 +62,7 @@ impl Restoring {
         let mut restoring = Restoring {
             origin: None,
             expiries: (Revision(0), Revision(0)),
-            stage: Stage::Begun,
+            stage: Onset::Begun,
             peers: Vec::new(),
             copies: BTreeSet::new(),
             listening_until: now,
@@ -86,7 +86,7 @@ impl Restoring {
             for address in core.config.contacts.iter().filter(|_| origin.backup.is_some()) {
                 self.watch(core, address);
             }
-            (self.stage, self.listening_until) = (Stage::Waiting, now.after(core.config.founding_wait));
+            (self.stage, self.listening_until) = (Onset::Waiting, now.after(core.config.founding_wait));
             if core.mode().votes {
                 core.presences.wait(LISTENING.to_owned());
             }
@@ -117,12 +117,12 @@ impl Restoring {
 
     /// Returns whether the answers of peers can still keep the node from serving.
     pub(super) fn is_open(&self) -> bool {
-        self.stage == Stage::Waiting || !self.peers.is_empty()
+        self.stage == Onset::Waiting || !self.peers.is_empty()
     }
 
     /// Returns whether the node has never served.
     pub(super) fn is_unused(&self) -> bool {
-        matches!(self.stage, Stage::Waiting | Stage::Superseded)
+        matches!(self.stage, Onset::Waiting | Onset::Superseded)
     }
 
     /// The last revision that the cluster has reached without a write of its own.
@@ -159,7 +159,7 @@ impl Restoring {
     }
 
     pub(super) fn is_superseded(&self) -> bool {
-        self.stage == Stage::Superseded
+        self.stage == Onset::Superseded
     }
 }
 
@@ -169,10 +169,10 @@ impl Peers {
         let Restoring { origin, stage, .. } = self.member.restoring;
         let origin = origin?.id();
         let answers = self.own(core, now).answers(&self.statements, now).into_iter();
-        let waiting = answers.filter_map(|(_, answer)| answer.equal().filter(|_| stage == Stage::Waiting));
+        let waiting = answers.filter_map(|(_, answer)| answer.equal().filter(|_| stage == Onset::Waiting));
         Some(Restore {
             origin,
-            has_begun: stage == Stage::Begun,
+            has_begun: stage == Onset::Begun,
             waiting: waiting.map(|node| node.identity).collect(),
         })
     }
@@ -185,11 +185,11 @@ impl Peers {
             .filter(|restore| !restore.has_begun)
             .map(|restore| restore.origin);
         // `--join` can have another name for the address.
-        let is_joined = self.member.restoring.stage == Stage::Waiting
+        let is_joined = self.member.restoring.stage == Onset::Waiting
             && core.config.join.is_some()
             && matches!(
                 self.own(core, now).answer(said),
-                Answer::Began(_) | Answer::Foreign(_)
+                Stance::Began(_) | Stance::Foreign(_)
             );
         let restoring = &mut self.member.restoring;
         if is_joined {
@@ -211,8 +211,8 @@ impl Peers {
         restoring.copies.retain(|(name, _)| members.named(name).is_none());
         restoring.awaits_peers = restoring.awaits_peers && members.members.len() <= others(ours).count();
         let has_grown = |origin: Origin| core.raft.persisted_index() > origin.last;
-        if restoring.stage == Stage::Starting && restoring.origin.is_some_and(has_grown) {
-            restoring.stage = Stage::Begun;
+        if restoring.stage == Onset::Starting && restoring.origin.is_some_and(has_grown) {
+            restoring.stage = Onset::Begun;
         }
         if !restoring.peers.is_empty() && !is_only_voter(members, ours.identity) {
             restoring.peers.clear();
@@ -223,8 +223,8 @@ impl Peers {
     /// Takes part, now that no peer prevents it. Requests wait for a second voter if `awaits_peers` holds from the beginning.
     pub(super) fn begin_restored(&mut self, core: &mut Core, awaits_peers: bool) {
         let (restoring, presences) = (&mut self.member.restoring, &mut core.presences);
-        if restoring.stage == Stage::Waiting {
-            (restoring.stage, restoring.awaits_peers) = (Stage::Starting, awaits_peers);
+        if restoring.stage == Onset::Waiting {
+            (restoring.stage, restoring.awaits_peers) = (Onset::Starting, awaits_peers);
             presences.awaits_second_voter = true;
         }
         presences.awaits_second_voter &= awaits_peers;
@@ -249,7 +249,7 @@ impl Peers {
     ) {
         let explanation = match obstacle {
             Obstacle::Began((name, _)) => {
-                self.member.restoring.stage = Stage::Superseded;
+                self.member.restoring.stage = Onset::Superseded;
                 format!(
                     "{name} has started the cluster from the same backup: this node empties its data directory and joins it"
                 )
@@ -281,11 +281,11 @@ impl Peers {
                     enumerate(peers)
                 )
             }
-            Obstacle::Ahead(first) | Obstacle::NotFirst(first) => format!(
+            Obstacle::NotFirst(first) => format!(
                 "this node was restored from the same backup as {first}, and waits until that node has started the cluster. \
                  If it waits for this node too, give both the same --peers list"
             ),
-            Obstacle::Listening | Obstacle::Objector(_) => LISTENING.to_owned(),
+            Obstacle::Listening | Obstacle::Objector(_) | Obstacle::Ahead(_) => LISTENING.to_owned(),
         };
         if core.presences.wait(explanation)
             && matches!(obstacle, Obstacle::Foreign(..) | Obstacle::OtherList(_))

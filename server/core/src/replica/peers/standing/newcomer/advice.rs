@@ -46,8 +46,11 @@ impl Newcomer {
                     at: self.join_flag()?,
                 })
             }
-            (Standing::Wait(Obstacle::Missing(peers)), None) if !was_member => {
-                Some(LogEvent::WaitingFor { peers: peers.clone() })
+            (Standing::Wait(_), None) if !was_member => {
+                let answers = self.own().answers(&self.statements, now).into_iter();
+                let missing = answers.filter(|(_, answer)| answer.is_missing(true));
+                let peers = Vec::from_iter(missing.map(|(peer, _)| peer));
+                (!peers.is_empty()).then_some(LogEvent::WaitingFor { peers })
             }
             _ => None,
         }

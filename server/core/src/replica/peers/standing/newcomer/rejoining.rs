@@ -12,7 +12,7 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
 use super::super::census::{Adviser, Census};
-use super::super::loss::{DamagedFiles, DataLoss, Remains};
+use super::super::loss::{DamagedFiles, DataLoss, RemainingFiles};
 use super::super::statements::Statements;
 use super::super::{ALIVE, TELL_INTERVAL};
 use crate::replica::types::restart::Restart;
@@ -42,7 +42,7 @@ pub(in crate::replica) struct Rejoining {
 }
 
 impl Rejoining {
-    pub(super) fn remains(&self) -> Option<&Remains> {
+    pub(super) fn remains(&self) -> Option<&RemainingFiles> {
         self.loss.as_ref()?.remains.as_ref()
     }
 
@@ -72,8 +72,8 @@ impl Rejoining {
             |census: Census<'_>| format!("no majority can admit this node, because {}", census.advice());
         let Some(((_, listed), since)) = listed.zip(self.listed_since) else {
             // All that run may be damaged.
-            let census =
-                remains.map(|Remains { membership, .. }| census(membership.cluster, &membership.members));
+            let census = remains
+                .map(|RemainingFiles { membership, .. }| census(membership.cluster, &membership.members));
             let is_all_damaged = |census: &Census<'_>| {
                 census.knows_a_cause() && statements.fresh(now).all(|(_, said)| said.cluster.is_none())
             };

@@ -1,0 +1,100 @@
+//! Effects of `--join` and `--peers`, and the log events where they have none.
+
+use std::time::Duration;
+
+use raftkv_protocol::{Address, ErrorCode};
+
+use super::cluster::{Cluster, address, code, config, name};
+use super::members::{is_ready, joiner, remove, replace, three_and, why_not_ready, write};
+use raftkv_core::replica::LogEvent;
+
+fn count(cluster: &Cluster, machine: usize, wanted: &LogEvent) -> usize {
+    let of_machine = |(at, log_event): &&(usize, LogEvent)| *at == machine && log_event == wanted;
+    cluster.log_events.iter().filter(of_machine).count()
+}
+
+#[test]
+fn join_on_a_directory_with_a_cluster_of_its_own_is_warned_about() {
+    let mut cluster = Cluster::new(vec![config(1, &[]), config(2, &[])], 400);
+    (0..2).for_each(|machine| cluster.start(machine));
+    cluster.run_until("both are formed", Cluster::all_ready);
+    cluster.kill(1);
+    cluster.reconfigure(1, joiner(2, 1));
+    cluster.start(1);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(count(&cluster, 1, &LogEvent::JoinIgnored { at: address(1) }), 1);
+    assert!(is_ready(&cluster, 1), "its data is served as before");
+}
+
+#[test]
+fn join_is_without_effect_and_without_a_warning_for_a_member() {
+    let mut cluster = three_and(Vec::new(), 401);
+    cluster.kill(0);
+    // All members may be started with the same flag.
+    cluster.reconfigure(0, joiner(1, 1));
+    cluster.start(0);
+    cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
+    assert_eq!(count(&cluster, 0, &LogEvent::JoinIgnored { at: address(1) }), 0);
+}
+
+#[test]
+fn silence_where_a_node_is_to_join_is_reported_after_some_seconds() {
+    let mut cluster = Cluster::new(vec![joiner(1, 9)], 402);
+    cluster.start(0);
+    cluster.run_for(Duration::from_secs(1));
+    let silence = LogEvent::NoAnswerToJoin { at: address(9) };
+    assert_eq!(count(&cluster, 0, &silence), 0);
+    cluster.run_for(Duration::from_secs(20));
+    assert!((2..=3).contains(&count(&cluster, 0, &silence)));
+}
+
+#[test]
+fn a_lost_disk_learns_the_command_that_works_in_all_places() {
+    let mut cluster = three_and(Vec::new(), 403);
+    cluster.wipe(1);
+    cluster.reconfigure(1, {
+        let mut settings = joiner(2, 1);
+        settings.introduction.identity.0 += 1000;
+        settings
+    });
+    cluster.start_with(1, |start| start.settings.may_repair = false);
+    cluster.run_for(Duration::from_secs(3));
+    let why = why_not_ready(&cluster, 1);
+    assert!(why.contains("kvctl member replace node2"), "{why}");
+    assert_eq!(code(&cluster.call(0, replace(name(2)))), None);
+    cluster.run_until("it has its place again", Cluster::all_ready);
+}
+
+#[test]
+fn a_lost_majority_learns_what_can_be_done_when_members_are_to_be_changed() {
+    let mut cluster = three_and(Vec::new(), 404);
+    let survivor = cluster.follower();
+    (0..3)
+        .filter(|machine| *machine != survivor)
+        .for_each(|machine| cluster.kill(machine));
+    let lost = name((survivor + 1) % 3 + 1);
+    let refused = cluster.call(survivor, remove(lost));
+    assert_eq!(code(&refused), Some(ErrorCode::NoLeader));
+    let message = refused.outcome.expect_err("refused").message;
+    assert!(message.contains("server recover"), "{message}");
+}
+
+/// `server dev` does this when its usual ports are taken, and so does an operator who moves a whole cluster.
+#[test]
+fn all_members_move_at_once_and_find_each_other_by_their_flags() {
+    for seed in 0..5 {
+        let mut cluster = three_and(Vec::new(), 410 + seed);
+        write(&mut cluster, 0, "before");
+        let moved = |number: usize| Address::from(format!("127.0.0.1:710{number}").as_str());
+        (0..3).for_each(|machine| cluster.kill(machine));
+        for machine in 0..3 {
+            let mut settings = cluster.settings(machine).clone();
+            settings.introduction.address = moved(machine + 1);
+            settings.introduction.peers = (1..=3).map(|number| (name(number), moved(number))).collect();
+            cluster.reconfigure(machine, settings);
+        }
+        (0..3).for_each(|machine| cluster.start(machine));
+        cluster.run_until("all are ready", Cluster::all_ready);
+        write(&mut cluster, 1, "after");
+    }
+}

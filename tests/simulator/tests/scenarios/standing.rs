@@ -1,0 +1,423 @@
+//! Who is who: former machines, other histories, successors, and the advice without a majority.
+
+use std::time::Duration;
+
+use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
+use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, NodeId, Request, Revision};
+
+use super::cluster::{Cluster, Moves, address, code, command, config, found, get, put, put_with_ttl};
+use raftkv_core::internal::RemainingFiles;
+use raftkv_core::internal::{Input, Output};
+use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
+
+const WHILE: Duration = Duration::from_secs(12);
+
+/// A cluster on the first `size` machines, and spare machines with the same flags.
+fn site(size: usize, spares: usize, seed: u64) -> Cluster {
+    let listed: Vec<usize> = (1..=size).collect();
+    let mut cluster = Cluster::new(
+        (1..=size + spares)
+            .map(|number| config(number, &listed))
+            .collect(),
+        seed,
+    );
+    (0..size).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..size);
+    cluster
+}
+
+fn is_ready(cluster: &Cluster, machine: usize) -> bool {
+    cluster.node(machine).status(cluster.now).ready
+}
+
+fn wait_for(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
+    let machines = Vec::from_iter(machines);
+    cluster.run_until("they are ready", |cluster| {
+        machines.iter().all(|machine| is_ready(cluster, *machine))
+    });
+}
+
+fn problem(cluster: &Cluster, machine: usize) -> String {
+    cluster
+        .node(machine)
+        .status(cluster.now)
+        .not_ready_because
+        .unwrap_or_default()
+}
+
+fn write(cluster: &mut Cluster, machine: usize, key: &str) {
+    cluster.call(machine, put(key, "v")).outcome.unwrap();
+}
+
+fn has(cluster: &mut Cluster, machine: usize, key: &str) -> bool {
+    found(&cluster.call(machine, get(key, Consistency::Linearizable))).is_some()
+}
+
+fn has_stopped(cluster: &Cluster, machine: usize) -> bool {
+    problem(cluster, machine).contains("This cluster has stopped")
+}
+
+/// Gives a machine other peers; it keeps its name and its identity.
+fn list(cluster: &mut Cluster, machine: usize, listed: &[usize]) {
+    let mut flags: NodeConfig = cluster.settings(machine).clone();
+    flags.introduction.peers = config(1, listed).introduction.peers;
+    cluster.reconfigure(machine, flags);
+}
+
+/// Copies the stopped node3 to the fourth machine, and runs until these members have stored its address.
+fn move_node3(cluster: &mut Cluster, members: &[usize]) {
+    cluster.kill(2);
+    cluster.copy_directory(2, 3);
+    list(cluster, 3, &[]);
+    cluster.start(3);
+    let has_it = |cluster: &Cluster, machine: &usize| {
+        cluster.remains(*machine).membership.members[2].address == address(4)
+    };
+    cluster.run_until("the move is stored", |cluster| {
+        members.iter().all(|machine| has_it(cluster, machine))
+    });
+    cluster.run_for(Duration::from_secs(2));
+}
+
+/// Starts a machine that waits beside its files.
+fn damage(cluster: &mut Cluster, machine: usize) {
+    wait_beside(cluster, machine, cluster.remains(machine));
+}
+
+fn wait_beside(cluster: &mut Cluster, machine: usize, remains: RemainingFiles) {
+    let others = remains
+        .membership
+        .members
+        .iter()
+        .map(|member| member.address.clone());
+    let mut loss = DataLoss::new(
+        "a bit",
+        DamagedFiles::InPlace,
+        others.filter(|at| *at != address(machine + 1)).collect(),
+    );
+    raftkv_core::internal::access::set_remains(&mut loss, remains);
+    cluster.wipe(machine);
+    cluster.start_with(machine, |start| start.found.loss = Some(loss));
+}
+
+#[test]
+fn r123_a_node_without_a_log_sends_pieces_only_of_a_trusted_state_and_only_to_members() {
+    let reads = [(true, true), (false, true), (true, false)].map(|(is_state_trusted, is_member)| {
+        let mut cluster = site(3, 0, 1);
+        let remains = RemainingFiles {
+            is_state_trusted,
+            ..cluster.remains(0)
+        };
+        let request = Pieces {
+            cluster: remains.membership.cluster,
+            from: if is_member {
+                cluster.node(1).identity()
+            } else {
+                NodeId(7)
+            },
+            number: 1,
+            rows: WantedRows {
+                flush: Default::default(),
+                revision: Revision(1),
+                spans: Vec::new(),
+            },
+        };
+        cluster.kill(0);
+        wait_beside(&mut cluster, 0, remains);
+        let (now, mut outputs) = (cluster.now, Vec::new());
+        let node = cluster.node_mut(0);
+        node.handle(now, Input::Message(NodeMessage::AskPieces(Box::new(request))));
+        node.poll(now, &mut outputs);
+        outputs.iter().any(|output| matches!(output, Output::Mend(_)))
+    });
+    assert_eq!(reads, [true, false, false]);
+}
+
+#[test]
+fn r108_a_former_machine_and_a_lagging_member_elect_nobody() {
+    let mut cluster = site(3, 1, 1);
+    move_node3(&mut cluster, &[0, 1, 3]);
+    cluster.kill(1);
+    wait_for(&mut cluster, [0, 3]);
+    write(&mut cluster, 0, "late");
+    [0, 3].into_iter().for_each(|machine| cluster.kill(machine));
+    [1, 2].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert_eq!(cluster.leader(), None);
+    assert!(problem(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004"));
+    [0, 3].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 1, 3]);
+    assert!(has(&mut cluster, 1, "late") && !is_ready(&cluster, 2));
+    assert_eq!(
+        cluster.node(0).warnings(cluster.now)[0].kind,
+        WarningKind::CopiedDirectory
+    );
+}
+
+#[test]
+fn r108_a_member_that_missed_the_move_prefers_the_process_that_has_seen_it() {
+    let mut cluster = site(3, 1, 2);
+    cluster.kill(1);
+    move_node3(&mut cluster, &[0, 3]);
+    [0, 3].into_iter().for_each(|machine| cluster.kill(machine));
+    // Without a log write the two elect nobody, and only know of each other.
+    cluster.stall_disk(2);
+    [1, 2].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(Duration::from_millis(500));
+    cluster.start(3);
+    wait_for(&mut cluster, [1, 3]);
+    cluster.run_until("the former machine stops", |cluster| {
+        problem(cluster, 2).contains("has moved")
+    });
+}
+
+#[test]
+fn r108_a_node_that_heard_nobody_at_its_new_address_can_return() {
+    let mut cluster = site(3, 1, 3);
+    cluster.kill(2);
+    cluster.copy_directory(2, 3);
+    let mut flags = cluster.settings(3).clone();
+    flags.introduction.peers.clear();
+    cluster.reconfigure(3, flags);
+    cluster.set_cuts((0..3).map(|other| [other, 3]).collect());
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    cluster.kill(3);
+    cluster.start(2);
+    wait_for(&mut cluster, 0..3);
+}
+
+#[test]
+fn r109_the_node_with_lost_writes_stops_and_the_cluster_names_it() {
+    let mut cluster = site(3, 1, 4);
+    cluster.kill(1);
+    cluster.copy_directory(2, 3);
+    wait_for(&mut cluster, [0, 2]);
+    (0..5).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
+    cluster.run_for(Duration::from_secs(2));
+    [0, 2].into_iter().for_each(|machine| cluster.kill(machine));
+    cluster.copy_directory(3, 2);
+    [1, 2].into_iter().for_each(|machine| cluster.start(machine));
+    // The later terms are those of the shorter history.
+    for machine in [1, 2, 1, 2] {
+        wait_for(&mut cluster, [1, 2]);
+        cluster.kill(machine);
+        cluster.run_for(Duration::from_secs(5));
+        cluster.start(machine);
+    }
+    wait_for(&mut cluster, [1, 2]);
+    write(&mut cluster, 1, "new");
+    for _ in 0..2 {
+        cluster.start(0);
+        cluster.run_for(Duration::from_secs(3));
+        let read = cluster.call(0, get("lost0", Consistency::Stale));
+        assert_eq!(code(&read), Some(ErrorCode::NotServing));
+        assert!(problem(&cluster, 0).contains("may have their only copy"));
+        let warning = &cluster.node(1).warnings(cluster.now)[0];
+        assert!(warning.kind == WarningKind::LostWrites && warning.text.contains("node1 still has"));
+    }
+    assert_eq!(
+        cluster.logged(0, |command| matches!(
+            command,
+            raftkv_protocol::Command::Put { .. }
+        )),
+        5
+    );
+}
+
+/// Loses all of three nodes, and recovers the first alone.
+fn recovered(seed: u64, listed: &[usize]) -> Cluster {
+    let mut cluster = site(3, 0, seed);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_from(0, None, &former);
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    cluster.kill(0);
+    list(&mut cluster, 0, listed);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    cluster
+}
+
+#[test]
+fn r110_a_successor_with_a_write_stops_its_predecessor_for_good() {
+    for listed in [&[][..], &[1, 2, 3]] {
+        let mut cluster = recovered(5, listed);
+        write(&mut cluster, 0, "new");
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+        (0..3).for_each(|machine| cluster.kill(machine));
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+        (1..3).for_each(|machine| cluster.release(machine));
+        (1..3).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 1..3);
+    }
+}
+
+#[test]
+fn r110_a_successor_without_a_write_gives_way_to_a_live_majority() {
+    let mut cluster = recovered(6, &[]);
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 0));
+    write(&mut cluster, 1, "old");
+}
+
+#[test]
+fn r110_an_expiry_is_no_write_of_the_successor() {
+    meet_the_predecessor_after_an_expiry(|_| {});
+}
+
+#[test]
+fn r110_an_expiry_is_no_write_after_a_flush_and_a_restart() {
+    meet_the_predecessor_after_an_expiry(|cluster| {
+        // A backup begins with a flush.
+        cluster
+            .call(0, Request::Backup(BackupRequest::Begin))
+            .outcome
+            .unwrap();
+        cluster.kill(0);
+        cluster.start(0);
+        wait_for(cluster, [0]);
+    });
+}
+
+fn meet_the_predecessor_after_an_expiry(meanwhile: fn(&mut Cluster)) {
+    let mut cluster = site(3, 0, 12);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_with(0, None, &former, &command(put_with_ttl("lock", "v", Some(5000))));
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    assert!(has(&mut cluster, 0, "lock"));
+    cluster.run_for(WHILE * 2);
+    assert!(!has(&mut cluster, 0, "lock"));
+    meanwhile(&mut cluster);
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 0));
+    write(&mut cluster, 1, "old");
+}
+
+#[test]
+fn r110_a_drill_at_another_address_stops_nothing() {
+    let mut cluster = site(3, 1, 7);
+    let production = cluster.remains(0).membership;
+    cluster.restore_from(3, Some(1), &production);
+    list(&mut cluster, 3, &[]);
+    cluster.start(3);
+    wait_for(&mut cluster, [3]);
+    write(&mut cluster, 3, "drill");
+    cluster.kill(3);
+    list(&mut cluster, 3, &[1, 2, 3, 4]);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!((0..3).all(|machine| is_ready(&cluster, machine)));
+}
+
+/// Loses the first `wiped` of the machines, and founds a cluster of them and the last machine.
+fn rebuilt(size: usize, wiped: usize, seed: u64) -> Cluster {
+    let mut cluster = site(size, 1, seed);
+    (0..size).for_each(|machine| cluster.kill(machine));
+    let founders: Vec<usize> = (0..wiped).chain([size]).collect();
+    let listed: Vec<usize> = founders.iter().map(|machine| machine + 1).collect();
+    for machine in &founders {
+        cluster.wipe(*machine);
+        list(&mut cluster, *machine, &listed);
+        cluster.start(*machine);
+    }
+    wait_for(&mut cluster, founders);
+    write(&mut cluster, 0, "new");
+    cluster
+}
+
+#[test]
+fn r102_a_minority_does_not_stop_a_cluster_of_several_founders() {
+    let mut cluster = rebuilt(3, 2, 8);
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
+}
+
+#[test]
+fn r111_a_cluster_stops_as_a_whole_and_a_late_verdict_does_not_stop_it_again() {
+    let mut cluster = rebuilt(5, 2, 9);
+    (2..5).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(
+        [0, 1, 5]
+            .into_iter()
+            .all(|machine| has_stopped(&cluster, machine))
+    );
+    (0..6).for_each(|machine| cluster.kill(machine));
+    [1, 5].into_iter().for_each(|machine| cluster.release(machine));
+    [0, 1, 5].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 1, "new") && has_stopped(&cluster, 0));
+}
+
+#[test]
+fn r102_no_cluster_is_founded_while_a_damaged_member_calls() {
+    let mut cluster = site(3, 0, 10);
+    cluster.kill(2);
+    cluster.wipe(0);
+    list(&mut cluster, 0, &[]);
+    damage(&mut cluster, 1);
+    cluster.start_with(0, |start| {
+        start.settings.founding_wait = raftkv_core::internal::FOUNDING_WAIT
+    });
+    cluster.run_for(WHILE);
+    assert!(
+        !cluster.is_formed(0) && problem(&cluster, 0).contains("node2 at 127.0.0.1:7002 has damaged files")
+    );
+
+    // If the founder was first, the advice warns of it.
+    cluster.isolate(1);
+    wait_for(&mut cluster, [0]);
+    cluster.rejoin(1);
+    cluster.run_for(WHILE);
+    let advice = problem(&cluster, 1);
+    assert!(
+        advice.contains("Do not add this node there") && !advice.contains("member add"),
+        "{advice}"
+    );
+}
+
+#[test]
+fn r112_the_advice_names_the_damaged_node_that_has_the_most() {
+    let mut cluster = site(3, 0, 11);
+    cluster.kill(2);
+    wait_for(&mut cluster, 0..2);
+    write(&mut cluster, 0, "late");
+    let leader = cluster.leader().unwrap();
+    cluster.isolate(leader);
+    cluster.ask(leader, put("last", "v"));
+    let fullest = format!(
+        "`server recover --new-cluster --salvage` on a copy of the data directory of node{}",
+        leader + 1
+    );
+    (0..2).for_each(|machine| damage(&mut cluster, machine));
+    cluster.rejoin(leader);
+    for running in [2, 3] {
+        (2..running).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        for machine in 0..running {
+            let advice = problem(&cluster, machine);
+            assert!(
+                advice.contains(&fullest) && advice.contains("the data is damaged or lost on"),
+                "{advice}"
+            );
+            assert_eq!(advice.contains("start node3"), running == 2, "{advice}");
+            assert!(
+                !advice.contains("start node1") && !advice.contains("start node2"),
+                "{advice}"
+            );
+        }
+    }
+}

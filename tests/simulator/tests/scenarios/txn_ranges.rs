@@ -1,0 +1,133 @@
+//! Transactions over ranges have the same result on every node, whatever it has flushed and however it got
+//! its state.
+
+use raftkv_core::internal::Input;
+use std::time::Duration;
+
+use raftkv_protocol::{
+    Answer, Command, Compare, Keys, Op, OpResult, Previous, Relation, Request, Shape, Test, Txn,
+};
+
+use super::cluster::{Cluster, Moves, config, put};
+use super::flushes::{tiny, write_many};
+use super::snapshots::{hashes_agree, installs};
+use super::tenure::write;
+
+const KEYS: Keys<'_> = Keys::Range {
+    from: b"key",
+    to: Some(b"kez"),
+};
+
+/// Deletes all keys if they have the same version, else those of a part, and counts the remaining ones.
+fn delete_some(version: u64) -> Request {
+    let delete = |keys| Op::Delete {
+        keys,
+        previous: Previous::Wanted,
+    };
+    let count = Op::Get {
+        keys: KEYS,
+        shape: Shape::CountOnly,
+        limit: None,
+    };
+    let part = Keys::Range {
+        from: b"key3",
+        to: Some(b"key6"),
+    };
+    write(&Command::Txn(Txn {
+        compare: vec![Compare {
+            keys: KEYS,
+            test: Test::Version(Relation::Equal, version),
+        }],
+        then: vec![delete(KEYS), count.clone()],
+        otherwise: vec![delete(part), count],
+    }))
+}
+
+/// A cluster in which one node keeps everything in memory, and the others as little as possible.
+fn ready(seed: u64) -> Cluster {
+    let configs = vec![tiny(1), config(2, &[1, 2, 3]), tiny(3)];
+    let mut cluster = Cluster::new(configs, seed);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    cluster
+}
+
+/// Sends puts and transactions in one batch. Some follow each other in the log without waiting for an answer.
+fn ask_many(cluster: &mut Cluster, machine: usize, rounds: usize) {
+    let mut tokens = Vec::new();
+    for round in 0..rounds {
+        for number in 0..10 {
+            tokens.push(cluster.ask(machine, put(&format!("key{number}"), &format!("value{round}"))));
+        }
+        tokens.push(cluster.ask(machine, delete_some(1 + round as u64 % 3)));
+    }
+    for token in tokens {
+        let answer = cluster.wait(token).outcome.expect("it is applied");
+        if let Answer::Txn(result) = answer {
+            let [
+                OpResult::Deleted { count, previous },
+                OpResult::Got { count: left, .. },
+            ] = &result.results[..]
+            else {
+                panic!("{result:?}");
+            };
+            assert_eq!(*count, previous.len() as u64);
+            assert_eq!(count + left, 10, "the batch was applied in order");
+        }
+    }
+}
+
+#[test]
+fn every_node_does_the_same_whatever_it_has_flushed() {
+    for seed in 0..4 {
+        let mut cluster = ready(60 + seed);
+        for machine in 0..3 {
+            ask_many(&mut cluster, machine, 4);
+            cluster.run_for(Duration::from_millis(300));
+        }
+        cluster.run_until("all nodes have the same state", hashes_agree);
+        // The log is applied again, over another LSM store than before.
+        for machine in 0..3 {
+            cluster.kill(machine);
+            cluster.start(machine);
+            cluster.run_until("all nodes are ready", Cluster::all_ready);
+            ask_many(&mut cluster, machine, 1);
+        }
+        cluster.run_until("all nodes have the same state", hashes_agree);
+    }
+}
+
+/// As when millions of deleted keys lie in the range.
+#[test]
+fn a_range_that_takes_long_to_read_delays_no_other_write() {
+    let mut cluster = Cluster::ready(80);
+    let leader = cluster.leader().expect("a leader");
+    cluster.tell(leader, Input::Tombstones { rows: 1 << 20 });
+    cluster.silence_base(leader);
+    let deletion = cluster.ask(leader, delete_some(1));
+    assert!(cluster.call(leader, put("other", "v")).outcome.is_ok());
+    assert_eq!(cluster.answer(deletion), None);
+    cluster.end_silence_of_base();
+    assert!(cluster.wait(deletion).outcome.is_ok());
+}
+
+#[test]
+fn a_node_that_got_a_snapshot_does_the_same_as_the_others() {
+    let mut cluster = ready(70);
+    let leader = cluster.leader().expect("a leader");
+    let lagging = (0..3).find(|machine| *machine != leader && *machine != 1);
+    let lagging = lagging.expect("another one that flushes");
+    let others = [(lagging + 1) % 3, (lagging + 2) % 3];
+    cluster.kill(lagging);
+    for machine in others {
+        ask_many(&mut cluster, machine, 6);
+    }
+    write_many(&mut cluster, &others, 100);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.start(lagging);
+    ask_many(&mut cluster, others[0], 3);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    ask_many(&mut cluster, lagging, 3);
+    assert!(installs(&cluster, lagging) > 0, "it lagged too far for the log");
+    cluster.run_until("all nodes have the same state", hashes_agree);
+}
