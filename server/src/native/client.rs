@@ -211,6 +211,10 @@ impl Connection<'_> {
                 () = poll_fn(|context| self.collect(context, &mut answers)) => {}
                 writable = writable => writable?,
             }
+            if self.outbox().take_large_news() {
+                // The connections that this answer displaces end before it is copied.
+                tokio::task::yield_now().await;
+            }
             let mut outbox = self.outbox();
             flushed = outbox.flush(self.stream)?;
             if outbox.has_room() {

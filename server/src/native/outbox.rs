@@ -20,6 +20,9 @@ pub(super) const COPIED_PART_BYTES: usize = 32 << 10;
 /// Memory of queued answers that a connection may have beyond the budget.
 const ALWAYS_QUEUED_BYTES: usize = 1 << 20;
 
+/// Size from which an answer is counted before it is encoded.
+const LARGE_ANSWER_BYTES: usize = 256 << 10;
+
 const TOO_MANY_VALUES: &str =
     "this connection asks for values faster than it reads them; the read changed nothing, retry";
 
@@ -36,6 +39,8 @@ pub(super) struct Outbox {
     /// Length of `unsent` through its last part of a watch.
     through_parts: usize,
     waiting: Waiting,
+    /// Whether a large answer has arrived since [`Outbox::take_large_news`].
+    has_large_news: bool,
     /// Memory of the large requests that have no answer yet.
     requests: BTreeMap<RequestId, Reservation>,
     /// Number of requests read but not answered yet.
@@ -56,6 +61,7 @@ impl Outbox {
             large_part: Bytes::new(),
             through_parts: 0,
             waiting: Waiting::default(),
+            has_large_news: false,
             requests: BTreeMap::new(),
             unanswered: 0,
             held,
@@ -84,8 +90,9 @@ impl Outbox {
     pub(super) fn answer(&mut self, request: RequestId, mut response: Response) {
         self.unanswered -= 1;
         self.requests.remove(&request);
-
-        if self.waiting.answers.is_empty()
+        self.has_large_news |= answer_bytes(&response) >= LARGE_ANSWER_BYTES;
+        if !self.has_large_news
+            && self.waiting.answers.is_empty()
             && self.large_part.is_empty()
             && self.unsent.len() < self.count_unsent()
         {
@@ -100,6 +107,11 @@ impl Outbox {
         }
         self.waiting.push(request, response);
         self.count_unsent();
+    }
+
+    /// Returns whether a large answer has arrived, which is counted and not encoded yet.
+    pub(super) fn take_large_news(&mut self) -> bool {
+        std::mem::take(&mut self.has_large_news)
     }
 
     /// Returns whether all parts of watches are sent. Further ones stay in the queue that the watch thread limits.

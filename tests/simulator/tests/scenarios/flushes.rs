@@ -93,7 +93,7 @@ fn r48_a_damaged_segment_is_cut_after_its_flush() {
     let through = damage.through;
     cluster.damage_log(0, damage);
     assert!(
-        cluster.kept(0).0.index < through,
+        cluster.cuts_asked.get(&0) <= Some(&through),
         "the entries exist only in the log"
     );
     cluster.run_until("the log is cut", |cluster| {

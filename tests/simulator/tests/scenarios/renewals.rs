@@ -347,6 +347,7 @@ fn a_prolonged_lease_gets_promises_only_after_a_renewal_in_the_log() {
         !is_promised(&mut cluster),
         "it is promised before the mark is applied"
     );
+    restart(&mut cluster);
     cluster.run_for(3 * SECOND);
     assert!(!is_promised(&mut cluster), "it is promised with its mark");
     cluster.resume_disk(0);
