@@ -1,5 +1,7 @@
 //! Scenarios of whole nodes. Each is a script for the simulated world (`world/scripted/`).
 
+#![allow(clippy::unwrap_used, reason = "the helpers of tests may panic like the tests")]
+
 mod archiving;
 mod backlog;
 mod backups;

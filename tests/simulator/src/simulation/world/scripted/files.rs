@@ -1,5 +1,10 @@
 //! Data directories as a script loses, copies, restores and inspects them. Each is opened by the real loop of a start.
 
+#![allow(
+    clippy::unwrap_used,
+    reason = "a failure of these intact files fails the script"
+)]
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
