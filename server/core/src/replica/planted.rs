@@ -28,6 +28,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a recovered cluster without a write stops its predecessor (R110)",
     ),
     (
+        "drill_claims_a_member",
+        "a cluster stops when one of its nodes moves to a machine of its drill (R110)",
+    ),
+    (
         "drill_stops_its_original",
         "a restored cluster at other addresses stops the one that it was made from (R110)",
     ),

@@ -173,18 +173,29 @@ fn existing(number: usize, listed: &[usize]) -> NodeConfig {
 #[test]
 fn restored_nodes_form_one_cluster_with_any_flags_and_in_any_order() {
     let all = [1, 2, 3];
+    let only_joins = |number| NodeConfig {
+        join: existing(number, &all).join,
+        ..config(number, &[])
+    };
     let sites = [
         [config(1, &[]), joiner(2, 1), joiner(3, 1)],
         // The flags of kubeadm, whose first node need not have the first name.
         [config(1, &[1]), existing(2, &[1, 2]), existing(3, &all)],
         [existing(1, &all), existing(2, &[2, 3]), config(3, &[3])],
         all.map(|number| existing(number, &all)),
+        [config(1, &all), config(2, &all), only_joins(3)],
+        [only_joins(1), only_joins(2), config(3, &all)],
+        all.map(only_joins),
     ];
-    for seed in 0..48 {
+    for seed in 0..84 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let mut cluster = Cluster::new(sites[seed as usize % 4].to_vec(), seed);
+        let mut cluster = Cluster::new(sites[seed as usize % 7].to_vec(), seed);
         // Only `server etcd` has former directories, and it always has a list.
-        let former = if seed % 4 > 0 && rng.bool() { &all[..] } else { &[] };
+        let former = if (1..4).contains(&(seed % 7)) && rng.bool() {
+            &all[..]
+        } else {
+            &[]
+        };
         let mut order = [0, 1, 2];
         rng.shuffle(&mut order);
         for machine in order {

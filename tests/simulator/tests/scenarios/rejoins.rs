@@ -134,6 +134,27 @@ fn a_replacement_does_not_succeed_for_an_earlier_one() {
 }
 
 #[test]
+fn a_replacement_is_refused_while_two_nodes_ask_for_the_place() {
+    let mut cluster = three_and(vec![joiner(4, 1), joiner(5, 1)], 1213);
+    cluster.kill(2);
+    for machine in [3, 4] {
+        let mut next = cluster.settings(machine).clone();
+        next.introduction.name = name(3);
+        cluster.reconfigure(machine, next);
+        cluster.start(machine);
+    }
+    cluster.run_for(LONG);
+    let refused = refusal(&cluster.call(0, replace(name(3)))).to_owned();
+    assert!(
+        refused.contains("127.0.0.1:7004") && refused.contains("127.0.0.1:7005"),
+        "{refused}"
+    );
+    cluster.kill(3);
+    cluster.run_for(LONG);
+    assert_eq!(code(&cluster.call(0, replace(name(3)))), None);
+}
+
+#[test]
 fn an_identity_without_its_log_is_given_up() {
     let mut cluster = Cluster::ready(1202);
     let lost = cluster.follower();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
 use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, NodeId, Request, Revision};
 
-use super::cluster::{Cluster, Moves, address, code, command, config, found, get, put, put_with_ttl};
+use super::cluster::{Cluster, Moves, address, code, command, config, found, get, name, put, put_with_ttl};
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
@@ -319,6 +319,88 @@ fn r110_a_drill_at_another_address_stops_nothing() {
     cluster.start(3);
     cluster.run_for(WHILE);
     assert!((0..3).all(|machine| is_ready(&cluster, machine)));
+}
+
+#[test]
+fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
+    let mut cluster = site(3, 3, 13);
+    let production = cluster.remains(0).membership;
+    // The drill has the names of production, and its node3 is on the machine that `move_node3` uses.
+    let places = [
+        (name(1), address(5)),
+        (name(2), address(6)),
+        (name(3), address(4)),
+    ];
+    for (machine, (own, _)) in [4, 5, 3].into_iter().zip(&places) {
+        let mut flags = cluster.settings(machine).clone();
+        (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
+        cluster.reconfigure(machine, flags);
+    }
+    cluster.restore_from(4, Some(1), &production);
+    (3..6).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 3..6);
+    write(&mut cluster, 4, "drill");
+    cluster.wipe(3);
+    move_node3(&mut cluster, &[0, 1]);
+    cluster.run_for(WHILE);
+    assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
+}
+
+#[test]
+fn r110_a_recovery_that_the_operator_has_given_up_stops_nothing() {
+    for listed in [&[][..], &[1, 2, 3]] {
+        let mut cluster = recovered(14, listed);
+        write(&mut cluster, 0, "mistake");
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        cluster.kill(0);
+        let abandoned = cluster.files(0);
+        cluster.wipe(0);
+        list(&mut cluster, 0, &[1, 2, 3]);
+        (1..3).for_each(|machine| cluster.release(machine));
+        (0..3).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 0..3);
+        cluster.run_for(WHILE);
+        cluster.put_files(0, abandoned);
+        list(&mut cluster, 0, listed);
+        cluster.start(0);
+        cluster.run_for(WHILE);
+        assert!(!is_ready(&cluster, 0));
+        write(&mut cluster, 1, "kept");
+    }
+}
+
+#[test]
+fn r110_a_change_of_users_or_leases_is_a_write_of_the_successor() {
+    let changes: [fn(&mut Cluster); 2] = [super::login_key::enable_users, |cluster| {
+        let grant = raftkv_protocol::Command::GrantLease {
+            id: None,
+            ttl_ms: 1000,
+        };
+        cluster.call(0, super::tenure::write(&grant)).outcome.unwrap();
+    }];
+    for change in changes {
+        let mut cluster = recovered(15, &[]);
+        change(&mut cluster);
+        // The node flushes when it is idle.
+        cluster.run_for(Duration::from_secs(300));
+        cluster.start(0);
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(is_ready(&cluster, 0) && has_stopped(&cluster, 1));
+    }
+}
+
+#[test]
+fn a_node_can_move_to_an_address_at_which_its_copy_has_run() {
+    let mut cluster = site(3, 1, 16);
+    cluster.copy_directory(2, 3);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(problem(&cluster, 3).contains("copy"));
+    cluster.wipe(3);
+    write(&mut cluster, 2, "later");
+    move_node3(&mut cluster, &[0, 1]);
 }
 
 /// Loses the first `wiped` of the machines, and founds a cluster of them and the last machine.

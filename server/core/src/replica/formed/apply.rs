@@ -8,7 +8,7 @@ use super::Formed;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::translate;
 use crate::replica::{LogEvent, Output};
-use crate::store::{Applied, PREFETCHED_AT_ONCE};
+use crate::store::{Applied, PREFETCHED_AT_ONCE, Store};
 
 impl Formed {
     /// Turns one `Ready` into effects, and applies its committed entries.
@@ -148,7 +148,8 @@ impl Formed {
             {
                 out.push(Output::Record(events));
             }
-            let revision = self.core.store.revision();
+            let counters = |store: &Store| (store.revision(), store.auth().revision(), store.lease_count());
+            let before = counters(&self.core.store);
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 let index = entry.id.index;
                 if self.skip_unanswered_read() {
@@ -164,7 +165,7 @@ impl Formed {
             self.peers
                 .member
                 .restoring
-                .note_applied(entry, revision, self.core.store.revision());
+                .note_applied(entry, before, counters(&self.core.store));
             self.unapplied.pop_front();
             self.flushes
                 .note_applied(id.index, size_bytes, &self.core.config.retention);

@@ -22,6 +22,11 @@ pub(super) struct Step {
 pub(super) type Unfit = String;
 
 impl Peers {
+    /// The new node that has asked last to join under this name.
+    pub(super) fn candidate(&self, core: &Core, now: Time, name: &NodeName) -> Option<&Introduction> {
+        self.candidates(core, now, name).first().copied()
+    }
+
     /// Returns the first step of a request, or `None` while the node that it names has not asked to join.
     pub(super) fn next_step(
         &self,
@@ -29,6 +34,18 @@ impl Peers {
         now: Time,
         command: &MemberCommand,
     ) -> Result<Option<Step>, Unfit> {
+        if let MemberCommand::Add {
+            name, address: None, ..
+        }
+        | MemberCommand::Replace { name, .. } = command
+            && let [one, other, ..] = self.candidates(core, now, name)[..]
+        {
+            return Err(format!(
+                "two new nodes named {name} ask to join, at {} and {}: stop the wrong one, wait 5 s, then retry; nothing \
+                 was changed",
+                one.address, other.address
+            ));
+        }
         match command {
             MemberCommand::Add { name, promotion, .. } => self.step_to_add(core, now, name, *promotion),
             MemberCommand::Promote { name, force } => self.step_to_promote(core, name, *force).map(Some),

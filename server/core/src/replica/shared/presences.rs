@@ -191,13 +191,13 @@ impl Presences {
             ),
             Part::Copy { original } => Some(format!(
                 "the server at {original} has this node's identity, so one data directory is a copy of the other: stop \
-                 this server, and start new nodes with an empty --data-dir. If that server is lost, empty this \
-                 directory, and run `kvctl member replace NAME`"
+                 this server, and start new nodes with an empty --data-dir. If that server is lost, move this \
+                 directory away, start this node with --join, and run `kvctl member replace` with its name"
             )),
             Part::Duplicate { address, .. } => Some(format!(
                 "another server has used this node's identity at {address}, so one data directory is a copy of the \
-                 other: stop one of the two, and start new nodes with an empty --data-dir. If that server is lost, \
-                 empty this directory, and run `kvctl member replace NAME`"
+                 other: stop one of the two, and start new nodes with an empty --data-dir. If that server has ended and this \
+                 directory has its latest data, restart the other members one by one, and then this node"
             )),
             Part::Removed => Some(
                 "this node was removed from the cluster; `kvctl member add` adds it again. With --repair off, first \

@@ -96,7 +96,7 @@ pub(super) enum Stance<'a> {
     /// It was started with `--join`, or belongs to the stopped predecessor. Only an operator can admit it.
     Joins,
     OtherList,
-    Ahead,
+    Ahead(&'a Introduction),
     Began(ClusterId),
     Foreign(ClusterId),
 }
@@ -120,7 +120,7 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
         return rival(own.node, records, statements, now)
             .map_or(Standing::TakePart { awaits_peers }, Standing::GiveWay);
     }
-    let founders = answers.iter().filter_map(|(_, answer)| answer.equal());
+    let founders = answers.iter().filter_map(|(_, answer)| answer.partner());
     let mut members = Vec::from_iter(founders.chain([own.node]).map(|node| member(node, true)));
     // Two nodes on copies of one data directory do not count as two.
     let count = members.len();
@@ -142,8 +142,8 @@ fn obstacle(own: &Own<'_>, answers: &[(Peer, Stance<'_>)], said: &Statements, no
             Stance::Began(other) | Stance::Foreign(other) => obstacles.push(Obstacle::Foreign(peer, other)),
             _ if has_begun => {}
             Stance::OtherList => obstacles.push(Obstacle::OtherList(peer)),
-            Stance::Ahead if is_empty => obstacles.push(Obstacle::Ahead(peer.0)),
-            Stance::Ahead => obstacles.push(Obstacle::NotFirst(peer.0)),
+            Stance::Ahead(_) if is_empty => obstacles.push(Obstacle::Ahead(peer.0)),
+            Stance::Ahead(_) => obstacles.push(Obstacle::NotFirst(peer.0)),
             _ if answer.is_missing(is_empty) => missing.push(peer),
             Stance::Equal { .. } if peer.0 < own.node.name => obstacles.push(Obstacle::NotFirst(peer.0)),
             _ => {}
@@ -164,9 +164,10 @@ impl<'a> Stance<'a> {
             || (is_empty && matches!(self, Stance::Joins))
     }
 
-    pub(super) fn equal(self) -> Option<&'a Introduction> {
+    /// The peer, if this node would begin with it, or follow it.
+    pub(super) fn partner(self) -> Option<&'a Introduction> {
         match self {
-            Stance::Equal { node, .. } => Some(node),
+            Stance::Equal { node, .. } | Stance::Ahead(node) => Some(node),
             _ => None,
         }
     }
@@ -222,15 +223,22 @@ impl Own<'_> {
             (None, _) if !is_listed(ours, &theirs.address) => Stance::Joins,
             (None, _) if introduced.asks_to_join && others(theirs).next().is_none() => Stance::Joins,
             (None, _) => Stance::OtherList,
-            (Some(_), None) if introduced.is_unused() => Stance::Ahead,
+            (Some(_), None) if introduced.is_unused() => Stance::Ahead(theirs),
             (Some(cluster), None) => Stance::Foreign(cluster),
             (Some(cluster), Some(records)) if cluster == records.members.cluster => Stance::Follows,
             (Some(_), Some(records)) if yields(ours, records, said, introduced) => Stance::Joins,
             (Some(cluster), Some(records)) => match &introduced.restore {
                 Some(restore) if Some(restore.origin) == records.origin => match restore.has_begun {
                     false if lists_agree(ours, theirs) => equal(&restore.waiting),
+                    // Of two that join each other, the smaller name begins.
+                    false
+                        if restore.waiting.contains(&ours.identity)
+                            && (!self.joins || ours.name < theirs.name) =>
+                    {
+                        Stance::Follows
+                    }
+                    false if self.joins => Stance::Ahead(theirs),
                     false if lists(theirs, ours) && !lists(ours, theirs) => Stance::Follows,
-                    false if self.joins => Stance::Ahead,
                     false => Stance::OtherList,
                     true if self.would_be_admitted(introduced) => Stance::Began(cluster),
                     true => Stance::Foreign(cluster),

@@ -33,7 +33,7 @@ pub(crate) mod statements;
 
 use std::time::Duration;
 
-use raftkv_protocol::{Address, MembershipMessage, PeerMessage, VersionMessage};
+use raftkv_protocol::{Address, ClusterId, Introduction, MembershipMessage, PeerMessage, VersionMessage};
 use raftkv_raft::Time;
 
 use crate::replica::shared::outbox::Outbox;
@@ -93,11 +93,8 @@ fn send(to: &Address, message: PeerMessage, out: &mut Outbox) {
 
 /// Sends a message about versions. The connection drops it if the receiver does not know them.
 pub(crate) fn send_version(to: &Address, message: VersionMessage, out: &mut Outbox) {
-    send(
-        to,
-        PeerMessage::Membership(MembershipMessage::Version(message)),
-        out,
-    );
+    let message = MembershipMessage::Version(message);
+    send(to, PeerMessage::Membership(message), out);
 }
 
 /// The recent log events. Each passes when it is new, and again when it has lasted.
@@ -113,5 +110,15 @@ impl Logged {
             self.0.push((event.clone(), now));
             out.log_event(event);
         }
+    }
+
+    fn foreign_peer(&mut self, now: Time, node: &Introduction, cluster: ClusterId, out: &mut Outbox) {
+        let (peer, address) = (node.name.clone(), node.address.clone());
+        let event = LogEvent::ForeignPeer {
+            peer,
+            address,
+            cluster,
+        };
+        self.log(now, event, out);
     }
 }

@@ -181,7 +181,7 @@ impl Newcomer {
         let is_known = is_listed(&self.ours, address);
         let said = self.statements.last_at(address).expect("it has been heard");
         let answer = self.own().answer(said);
-        let (is_equal, is_unused) = (answer.equal().is_some(), matches!(answer, Stance::Ahead));
+        let (is_equal, is_unused) = (answer.partner().is_some(), matches!(answer, Stance::Ahead(_)));
         let Some(formed) = &theirs.formed else {
             if self.rejoining.loss.is_some() && self.peers.is_empty() {
                 return;
@@ -216,16 +216,7 @@ impl Newcomer {
         if is_known {
             mark("unformed node met a formed cluster without it");
         } else if !self.statements.is_awaited(address) {
-            let (address, cluster) = (address.clone(), formed.cluster);
-            self.logged.log(
-                now,
-                LogEvent::ForeignPeer {
-                    peer,
-                    address,
-                    cluster,
-                },
-                out,
-            );
+            self.logged.foreign_peer(now, theirs, formed.cluster, out);
         }
     }
 
@@ -329,10 +320,8 @@ impl Newcomer {
             misses: Vec::new(),
         };
         let occasion = Occasion::AsksToJoin(introduction);
-        out.send(
-            to,
-            NodeMessage::Statement(Box::new(Statement { occasion, account })),
-        );
+        let statement = Box::new(Statement { occasion, account });
+        out.send(to, NodeMessage::Statement(statement));
     }
 
     /// Sends this node's introduction. It names the identities of the peers only if a cluster may be founded.
@@ -342,7 +331,7 @@ impl Newcomer {
         if own.objection(&self.statements, now).is_none() {
             let answers = own.answers(&self.statements, now).into_iter();
             ours.heard = answers
-                .filter_map(|(_, answer)| Some(answer.equal()?.identity))
+                .filter_map(|(_, answer)| Some(answer.partner()?.identity))
                 .collect();
         }
         send(to, PeerMessage::Introduce(ours), out);

@@ -3,7 +3,7 @@
 //! | a cluster gives way to | because |
 //! |---|---|
 //! | its successor at the place of a member, if that has accepted a write | an operator has declared this cluster dead (R110) |
-//! | a majority that lists one of its nodes, unless it is the written successor of that | the other cluster can accept writes |
+//! | a majority that lists one of its nodes, unless it is the predecessor or the written successor of that | the other cluster can accept writes |
 //! | a single such member, if one node has founded it within the last hour | the founder may have lost its disk |
 //! | the cluster to which one of its members gives way at present | it stops as a whole (R111) |
 
@@ -65,12 +65,26 @@ pub(super) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
     members.iter().any(|member| identities.contains(&member.identity))
 }
 
+/// Returns whether a predecessor has given the place of a recovered node to a member that the recovery did not know. That is
+/// the later record: an operator has kept the predecessor. A backup can be older than such a member, so it proves nothing.
+fn has_replaced(members: &[Member], node: &Introduction, predecessors: &[NodeId]) -> bool {
+    let mut there = members
+        .iter()
+        .filter(|member| member.name == node.name && member.address == node.address);
+    there.any(|member| !predecessors.contains(&member.identity))
+}
+
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
 pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
     let has_stopped = said.condition() == Some(Condition::Stopped(StopCause::GaveWay));
     let will_stop = said.account.is_some() && list.has_place_of(node);
     planted!("successor_gives_way_to_the_dead" => return false);
-    own.has_written != Some(false) && has_any(list.members(), &own.predecessors) && (has_stopped || will_stop)
+    let is_recovered = own.origin == Some(own.members.cluster.0);
+    let is_overruled = is_recovered && has_replaced(list.members(), node, &own.predecessors);
+    own.has_written != Some(false)
+        && has_any(list.members(), &own.predecessors)
+        && (has_stopped || will_stop)
+        && !is_overruled
 }
 
 pub(super) fn rival(
@@ -86,8 +100,14 @@ pub(super) fn rival(
             Some((cluster, address, said, list))
         })
     };
-    let claims =
-        || strangers().filter(|(.., said, list)| list.has_place_of(node) && !yields(node, own, said, list));
+    let is_successor = |list: &Introduced| has_any(&own.members.members, &list.predecessors);
+    // A successor that is in the place of no member is a drill, even if this node has come to one of its machines.
+    let is_drill = |list| is_successor(list) && !mutant("drill_claims_a_member");
+    let claims = || {
+        strangers().filter(|(.., said, list)| {
+            list.has_place_of(node) && !is_drill(list) && !yields(node, own, said, list)
+        })
+    };
     let has_majority = |cluster: ClusterId, list: &Introduced| {
         let voters = list.members().iter().filter(|member| member.voter);
         let agrees = |voter: &&Member| {
@@ -95,12 +115,17 @@ pub(super) fn rival(
         };
         voters.clone().filter(agrees).count() * 2 > voters.count()
     };
-    let successor = strangers().find(|(_, address, said, list)| {
+    let successor = strangers().find(|(cluster, address, said, list)| {
         let is_in_use = said.account.as_ref().is_some_and(|account| account.has_written)
             && said.condition() != Some(Condition::Stopped(StopCause::GaveWay));
         let is_in_place =
             has_place(&own.members.members, &said.name, address) || mutant("drill_stops_its_original");
-        is_in_use && is_in_place && has_any(&own.members.members, &list.predecessors)
+        let is_recovered = list
+            .restore
+            .as_ref()
+            .is_some_and(|restore| restore.origin == cluster.0);
+        let is_overruled = is_recovered && has_replaced(&own.members.members, &list.node, &list.predecessors);
+        is_in_use && is_in_place && is_successor(list) && !is_overruled
     });
     planted!("predecessor_serves_on" => let successor = None);
     let majority = || claims().find(|(cluster, .., list)| has_majority(*cluster, list));

@@ -142,7 +142,7 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
 }
 
 impl Statements {
-    /// OwnLog what an input says about its sender, and returns the input without its account. `None`: it is a statement
+    /// Records what an input says about its sender, and returns the input without its account. `None`: it is a statement
     /// that cannot be recorded now, so it counts as lost.
     pub(crate) fn hear(&mut self, now: Time, input: Input) -> Option<Input> {
         let (input, account, predecessors) = match input {

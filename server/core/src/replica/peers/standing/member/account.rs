@@ -111,10 +111,8 @@ impl Peers {
             rival: rival.map(|rival| (rival.cluster, rival.address.clone())),
             misses: self.member.misses.clone(),
         };
-        out.send(
-            to,
-            NodeMessage::Statement(Box::new(Statement { occasion, account })),
-        );
+        let statement = Box::new(Statement { occasion, account });
+        out.send(to, NodeMessage::Statement(statement));
     }
 
     /// Returns whether the cluster has accepted a write since its recovery or restore; `None`: this node may lack it.
@@ -196,15 +194,8 @@ impl Peers {
             last: Some((last.term.0, last.index.get())),
             has_log: true,
         };
-        let of = |voters| {
-            Census::of(
-                members.cluster,
-                (&members.members, voters),
-                own,
-                &self.statements,
-                now,
-            )
-        };
+        let (cluster, said) = (members.cluster, &self.statements);
+        let of = |voters| Census::of(cluster, (&members.members, voters), own, said, now);
         Some(of(None))
             .filter(|incoming| !incoming.has_majority())
             .unwrap_or_else(|| of(members.outgoing.as_ref()))

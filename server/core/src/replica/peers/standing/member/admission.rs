@@ -105,11 +105,12 @@ impl Core {
 }
 
 impl Peers {
-    /// The new node that has spoken last under this name.
-    pub(crate) fn candidate(&self, core: &Core, now: Time, name: &NodeName) -> Option<&Introduction> {
-        let newcomers = self.statements.newcomers(now);
-        let named = newcomers.filter(|one| one.node.name == *name && core.is_new(one.node.identity));
-        named.max_by_key(|one| one.at).map(|one| &one.node)
+    /// The new nodes with this name, the one that has spoken last first.
+    pub(crate) fn candidates(&self, core: &Core, now: Time, name: &NodeName) -> Vec<&Introduction> {
+        let mut named = Vec::from_iter(self.statements.newcomers(now));
+        named.retain(|one| one.node.name == *name && core.is_new(one.node.identity));
+        named.sort_by_key(|one| std::cmp::Reverse(one.at));
+        named.into_iter().map(|one| &one.node).collect()
     }
 
     /// Handles the introduction of a node without a log.

@@ -206,7 +206,11 @@ impl Peers {
     /// Judges a process by the one that is known to be alive, if there is one.
     fn judge_by_life(&mut self, core: &mut Core, now: Time, presence: &Presence, stored: Address) -> Ruling {
         let process = (presence.identity, presence.address.clone());
-        let is_copy = self.member.copies.contains(&process);
+        let is_copy = self
+            .member
+            .copies
+            .get(&process)
+            .is_some_and(|last| last.is_none() || self.last_entry_at(&process.1) <= *last);
         if is_copy && presence.address != stored && !mutant("copy_forgotten_by_the_members") {
             self.hear_copy(presence, now);
             return Ruling::Duplicate(stored);
@@ -233,11 +237,15 @@ impl Peers {
         verdict
     }
 
+    fn last_entry_at(&self, address: &Address) -> Option<(u64, u64)> {
+        Some(self.statements.last_at(address)?.account.as_ref()?.last)
+    }
+
     /// Notes the announcement of a known copy.
     pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
-        let copies = &mut self.member.copies;
+        let (last, copies) = (self.last_entry_at(&presence.address), &mut self.member.copies);
         if copies.len() < MAX_ADDRESSES {
-            copies.insert((presence.identity, presence.address.clone()));
+            copies.insert((presence.identity, presence.address.clone()), last);
         }
         self.member.copy_heard = Some((presence.clone(), now));
     }

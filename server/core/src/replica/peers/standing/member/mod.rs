@@ -15,7 +15,7 @@ mod announcements;
 pub(crate) mod replacement;
 mod restoring;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::internal::StopCause;
 use raftkv_protocol::{Address, Introduction, NodeId, NodeName, Presence, Revision};
@@ -50,8 +50,8 @@ pub(crate) struct Insider {
     misses: Vec<NodeId>,
     /// The cluster to which this one gives way, while the statements show it.
     rival: Option<Rival>,
-    /// The addresses at which known copies have run.
-    copies: BTreeSet<(NodeId, Address)>,
+    /// The addresses at which known copies have run, and their last entries. A longer log there is another directory.
+    copies: BTreeMap<(NodeId, Address), Option<(u64, u64)>>,
     /// The last announcement of a known copy, with its time.
     copy_heard: Option<(Presence, Time)>,
     pub(crate) restoring: Restoring,
@@ -78,7 +78,7 @@ impl Insider {
             next_admission: Time(0),
             misses: Vec::new(),
             rival: None,
-            copies: BTreeSet::new(),
+            copies: BTreeMap::new(),
             copy_heard: None,
             restoring: Restoring::new(core, now),
             replacements: Replacements::default(),
@@ -167,16 +167,10 @@ impl Peers {
         // If one of the two has never served, there is no second cluster.
         if !is_unused && !self.member.restoring.is_superseded() {
             mark("foreign cluster met");
-            let (peer, address, cluster) = (theirs.name.clone(), theirs.address.clone(), formed.cluster);
+            self.member.logged.foreign_peer(now, theirs, formed.cluster, out);
             let ours = &core.config.introduction;
-            let ignored = ignored_flags(ours, core.members.current()).filter(|_| is_listed(ours, &address));
-            for event in [LogEvent::ForeignPeer {
-                peer,
-                address,
-                cluster,
-            }]
-            .into_iter()
-            .chain(ignored)
+            if is_listed(ours, &theirs.address)
+                && let Some(event) = ignored_flags(ours, core.members.current())
             {
                 self.member.logged.log(now, event, out);
             }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! node ──Request─────────► all members
-//! node ◄──Stance(N)─────── leader         sent to the stored address of the member
+//! node ◄──Answer(N)─────── leader         sent to the stored address of the member
 //! node ──Request(N)──────► leader         proposes the change of `member replace`
 //! node ◄──Admit─────────── leader         once that is committed
 //! ```

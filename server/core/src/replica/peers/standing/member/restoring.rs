@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use raftkv_protocol::internal::Restore;
-use raftkv_protocol::{Address, CheckedCommand, NodeName, Revision};
+use raftkv_protocol::{Address, AuthCommand, CheckedCommand, Command, NodeName, Revision, decode_command};
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{Entry, EntryKind, Time};
 
@@ -39,12 +39,17 @@ enum Onset {
     Superseded,
 }
 
+/// The revision of the keys, that of the users, and the number of leases.
+type Counters = (Revision, u64, usize);
+
 /// State of a node whose cluster may come from a restore or a recovery.
 #[derive(Debug)]
 pub(crate) struct Restoring {
     pub(super) origin: Option<Origin>,
     /// The revisions before and after the latest run of changes that the leader's own entries have caused.
     expiries: (Revision, Revision),
+    /// Whether a client has changed users or leases, which takes no revision.
+    has_other_write: bool,
     stage: Onset,
     /// The nodes that it knows of; empty unless this node is the only voter that its restored cluster ever had.
     pub(super) peers: Vec<Peer>,
@@ -62,6 +67,7 @@ impl Restoring {
         let mut restoring = Restoring {
             origin: None,
             expiries: (Revision(0), Revision(0)),
+            has_other_write: false,
             stage: Onset::Begun,
             peers: Vec::new(),
             copies: BTreeSet::new(),
@@ -127,7 +133,8 @@ impl Restoring {
 
     /// The last revision that the cluster has reached without a write of its own.
     pub(super) fn first_revision(&self) -> Option<Revision> {
-        Some(self.past_expiries(self.origin?.revision?))
+        let none = self.has_other_write.then_some(Revision(0));
+        none.or_else(|| Some(self.past_expiries(self.origin?.revision?)))
     }
 
     /// Returns the origin if expiries have moved its revision. A start does not see those that were flushed.
@@ -149,9 +156,15 @@ impl Restoring {
         }
     }
 
-    /// Notes the revisions around an applied entry. An expiry is no write: the predecessor makes it too.
-    pub(crate) fn note_applied(&mut self, entry: &Entry, before: Revision, after: Revision) {
+    /// Notes the counters around an applied entry. An expiry is no write: the predecessor makes it too.
+    pub(crate) fn note_applied(&mut self, entry: &Entry, before: Counters, after: Counters) {
         static TICK: LazyLock<CheckedCommand> = LazyLock::new(CheckedCommand::tick);
+        // A restored node renews the key of login tokens by itself.
+        let renews_key =
+            |command| matches!(command, Command::Auth(auth) if matches!(*auth, AuthCommand::RenewKey(_)));
+        self.has_other_write |= after.2 > before.2
+            || (after.1 > before.1 && !decode_command(&entry.payload).is_ok_and(renews_key));
+        let (before, after) = (before.0, after.0);
         if before != after && (entry.kind != EntryKind::Command || entry.payload == *TICK.encoded()) {
             let continues = self.expiries.1 == before;
             self.expiries = (if continues { self.expiries.0 } else { before }, after);
@@ -169,7 +182,7 @@ impl Peers {
         let Restoring { origin, stage, .. } = self.member.restoring;
         let origin = origin?.id();
         let answers = self.own(core, now).answers(&self.statements, now).into_iter();
-        let waiting = answers.filter_map(|(_, answer)| answer.equal().filter(|_| stage == Onset::Waiting));
+        let waiting = answers.filter_map(|(_, answer)| answer.partner().filter(|_| stage == Onset::Waiting));
         Some(Restore {
             origin,
             has_begun: stage == Onset::Begun,
