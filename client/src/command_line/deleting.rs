@@ -1,5 +1,7 @@
 //! Deletion of more keys than one transaction can delete.
 
+use std::time::Duration;
+
 use raftkv_protocol::{ErrorCode, KeySpan, Revision, Shape, key_after};
 
 use crate::{Client, Error};
@@ -7,6 +9,10 @@ use crate::{Client, Error};
 /// Maximum number of keys in a step. A transaction deletes up to 10,000 keys; the difference leaves room for
 /// keys that are written meanwhile.
 const STEP_KEYS: u64 = 5_000;
+
+/// On a full disk, earlier steps take room until they are flushed. So a step is repeated this often, with this pause.
+const TRIES_FOR_ROOM: u32 = 60;
+const PAUSE_FOR_ROOM: Duration = Duration::from_millis(500);
 
 /// Deletes all keys of `span` in steps, each at its own revision. Returns their number and the last revision,
 /// or `None` if there were no keys.
@@ -27,7 +33,7 @@ pub async fn delete_with_progress(
     report: impl Fn(u64),
 ) -> Result<(u64, Option<Revision>), Error> {
     let (mut count, mut revision) = (0, None);
-    let mut step_keys = STEP_KEYS;
+    let (mut step_keys, mut tries_left) = (STEP_KEYS, 0);
     loop {
         let mut keys = client
             .range(span.clone())
@@ -53,11 +59,16 @@ pub async fn delete_with_progress(
                 revision = Some(deleted.revision);
                 span.from = end;
                 step_keys = STEP_KEYS.min(step_keys + step_keys.div_ceil(8));
+                tries_left = TRIES_FOR_ROOM;
                 report(count);
             }
             // A transaction also limits the size of the values, which a listing of keys does not show.
             Err(Error::Rejected(failure)) if failure.code == ErrorCode::TooLarge && listed > 1 => {
                 step_keys = listed / 2
+            }
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::NoSpace && tries_left > 0 => {
+                (step_keys, tries_left) = (listed.div_ceil(2), tries_left - 1);
+                tokio::time::sleep(PAUSE_FOR_ROOM).await;
             }
             Err(error) => return Err(error),
         }

@@ -188,10 +188,22 @@ pub(super) struct Reply {
     pub(super) memory: MemoryBudget,
 }
 
-/// Waits for room to encode a response.
-async fn with_room<R: Message>(response: R, mut held: Reservation) -> (R, Reservation) {
-    held.resize_first(response.encoded_len()).await;
-    (response, held)
+/// Waits for room to encode a response. A read has had its turn already.
+async fn with_room<R: Message>(
+    response: R,
+    mut held: Reservation,
+    method: &MethodName,
+) -> Result<(R, Reservation)> {
+    let bytes = response.encoded_len();
+    match method.method {
+        "Put" | "DeleteRange" | "Txn" => {
+            let resized = held.resize_answer(bytes, bytes).await;
+            // Most other codes would promise that nothing was changed.
+            resized.map_err(|lost| errors::own(Code::Unknown, &lost.to_string()))?;
+        }
+        _ => held.resize_first(bytes).await,
+    }
+    Ok((response, held))
 }
 
 impl Reply {
@@ -201,8 +213,12 @@ impl Reply {
     }
 
     pub(super) async fn one<R: Message>(mut self, outcome: Result<R>) -> Response {
+        let outcome = match outcome {
+            Ok(response) => with_room(response, self.memory.response(), self.count.method).await,
+            Err(status) => Err(status),
+        };
         let (mut response, held) = match outcome {
-            Ok(response) => with_room(response, self.memory.response()).await,
+            Ok(with_room) => with_room,
             Err(status) => return self.refuse(&status),
         };
         self.count.code = Code::OK;
@@ -230,7 +246,13 @@ impl Reply {
     }
 
     async fn in_pieces(self, mut pieces: Pieces, held: Reservation) -> Response {
-        let (mut joined, mut length) = (Vec::new(), 0);
+        // A buffer that grows by itself can take twice the room.
+        let expected = match self.encoding {
+            _ if !self.is_whole => 0,
+            Encoding::Grpc => held.bytes() + UNCHUNKED_BYTES,
+            Encoding::Json => (held.bytes() * 3 / 2).min(JOINED_BYTES + LARGE_BYTES as usize),
+        };
+        let (mut joined, mut length) = (Vec::with_capacity(expected), 0);
         while self.is_whole && (joined.len() < JOINED_BYTES || self.encoding == Encoding::Grpc) {
             let Some(piece) = pieces.next() else { break };
             joined.extend_from_slice(&piece);

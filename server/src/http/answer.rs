@@ -6,17 +6,24 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::Response;
-use raftkv_protocol::{Header, LeaderHint, Member, NodeInfo, Previous, ReadBasis, Record, Revision, Status};
+use raftkv_protocol::{
+    Header, KeyValue, LeaderHint, Member, NodeInfo, OpResult, Previous, ReadBasis, Record, Revision, Status,
+};
 use serde::Serialize;
 
 use super::documents::{self, Nullable, Octets, Text, Word};
 use super::number::Seconds;
 use super::read_state::ReadState;
 use super::write::Written;
+use crate::runtime::Reservation;
 
 /// Initial capacities of a body and of the header fields.
 const USUAL_BODY_BYTES: usize = 512;
 const USUAL_FIELDS: usize = 8;
+
+/// Size of a record without its key and value, and of a result without its records, at most.
+const RECORD_BYTES: usize = 200;
+const RESULT_BYTES: usize = 100;
 
 /// The content type of JSON.
 pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
@@ -41,23 +48,25 @@ pub(super) fn found(header: &Header, key: &[u8], record: &Record, remaining: Opt
     json(header, &body)
 }
 
-pub(super) fn put(header: &Header, key: &[u8], written: &Written, previous: Previous) -> Response {
+pub(super) fn put(header: &Header, key: &[u8], mut written: Written, previous: Previous) -> Response {
+    let room = written.room.take();
     let body = documents::Written {
         key: Octets::of(key),
         revision: written.revision.0,
         previous: written.before(previous),
     };
-    json(header, &body)
+    json_within(header, &body, room)
 }
 
-pub(super) fn deleted(header: &Header, key: &[u8], written: &Written, previous: Previous) -> Response {
+pub(super) fn deleted(header: &Header, key: &[u8], mut written: Written, previous: Previous) -> Response {
+    let room = written.room.take();
     let body = documents::Deleted {
         key: Octets::of(key),
         deleted: written.is_change,
         revision: written.revision.0,
         previous: written.before(previous),
     };
-    json(header, &body)
+    json_within(header, &body, room)
 }
 
 pub(super) fn status(header: &Header, status: &Status, info: NodeInfo) -> Response {
@@ -157,7 +166,18 @@ pub(super) fn ready(header: &Header, warning: Option<&str>) -> Response {
 
 /// An answer with a JSON body and the header fields of the node.
 pub(super) fn json(header: &Header, body: &impl Serialize) -> Response {
-    let mut response = Response::new(Body::from(json_bytes(body)));
+    json_within(header, body, None)
+}
+
+/// Like [`json`], for a body that can have room already. A buffer that grows by itself can take twice as much.
+pub(super) fn json_within(header: &Header, body: &impl Serialize, room: Option<Reservation>) -> Response {
+    let mut response = Response::new(match room {
+        Some(room) => {
+            let text = encode(body, room.bytes());
+            Body::from(room.keep_for(text.into()))
+        }
+        None => Body::from(json_bytes(body)),
+    });
     *response.headers_mut() = header_fields(header);
     response.headers_mut().insert(CONTENT_TYPE, JSON);
     response
@@ -165,7 +185,39 @@ pub(super) fn json(header: &Header, body: &impl Serialize) -> Response {
 
 /// The JSON body of an answer. It ends with a newline, so that a shell's prompt begins on its own line.
 pub(super) fn json_bytes(body: &impl Serialize) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(USUAL_BODY_BYTES);
+    encode(body, USUAL_BODY_BYTES)
+}
+
+/// The size of a key or value as JSON, at most. A control character takes six bytes, and base64 a third more.
+pub(super) fn text_bytes(bytes: &[u8]) -> usize {
+    let added = |byte: &u8| 5 * usize::from(*byte < b' ') + usize::from(matches!(byte, b'"' | b'\\'));
+    match std::str::from_utf8(bytes) {
+        Ok(_) => bytes.len() + bytes.iter().map(added).sum::<usize>(),
+        Err(_) => bytes.len().div_ceil(3) * 4,
+    }
+}
+
+/// The size of records at most, by the `size` of their keys and values.
+pub(super) fn records_bytes(kvs: &[KeyValue], size: fn(&[u8]) -> usize) -> usize {
+    let sizes = kvs
+        .iter()
+        .map(|kv| RECORD_BYTES + size(&kv.key) + size(&kv.record.value));
+    sizes.sum()
+}
+
+/// Likewise for the results of a transaction.
+pub(super) fn results_bytes(results: &[OpResult], size: fn(&[u8]) -> usize) -> usize {
+    let records = |result: &OpResult| match result {
+        OpResult::Put { previous } => records_bytes(previous.as_slice(), size),
+        OpResult::Incremented { .. } => 0,
+        OpResult::Deleted { previous: kvs, .. } | OpResult::Got { kvs, .. } => records_bytes(kvs, size),
+        OpResult::Txn { results, .. } => results_bytes(results, size),
+    };
+    results.iter().map(|result| RESULT_BYTES + records(result)).sum()
+}
+
+fn encode(body: &impl Serialize, capacity: usize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(capacity);
     serde_json::to_writer(&mut bytes, body).expect("plain data in memory");
     bytes.push(b'\n');
     bytes

@@ -10,8 +10,11 @@ use axum::http::{HeaderMap, header};
 use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use raftkv_protocol::{Answer, CheckedCommand, Command, ErrorCode, Failure, Header, Limits, Request, Status};
+use raftkv_protocol::{
+    Answer, CheckedCommand, Command, ErrorCode, Failure, Header, Limits, OpResult, Request, Status,
+};
 
+use super::answer;
 use super::cluster::LatestSurvey;
 use super::content;
 use super::counts::Counts;
@@ -25,13 +28,14 @@ use crate::access::{AccessFile, Admitted, Grants, audit};
 use crate::config::{EtcdMetrics, LimitFlags};
 use crate::metrics::{self, HttpStatistics, RequestKind};
 use crate::permits::Permits;
-use crate::runtime::{NodeHandle, discard, within};
+use crate::runtime::{AnswerLost, MemoryBudget, NodeHandle, Reservation, discard, within};
 use crate::transport::PortTls;
 
 /// The context of the handlers.
 #[derive(Clone, Debug)]
 pub(super) struct Api {
     pub(super) node_handle: NodeHandle,
+    pub(super) memory: MemoryBudget,
     pub(super) limits: Limits,
     pub(super) flags: LimitFlags,
     pub(super) request_timeout: Duration,
@@ -109,7 +113,16 @@ impl Api {
         command: &Command<'_>,
         key: Option<&IdempotencyKey>,
     ) -> Result<(Header, Answer), HttpError> {
-        let mut checked = CheckedCommand::new(command, &self.limits)?;
+        self.write_checked(CheckedCommand::new(command, &self.limits)?, key)
+            .await
+    }
+
+    /// Like [`Api::write`]. The caller can free the parts of a large command meanwhile.
+    pub(super) async fn write_checked(
+        &self,
+        mut checked: CheckedCommand,
+        key: Option<&IdempotencyKey>,
+    ) -> Result<(Header, Answer), HttpError> {
         if let Some(key) = key {
             let once = Command::Once {
                 idempotency_key: key.bytes(),
@@ -119,6 +132,27 @@ impl Api {
             checked.set_key_terms(key.terms);
         }
         self.ask(Request::Write(checked)).await
+    }
+
+    /// Waits for room for the text of these results of a write.
+    pub(super) async fn room_for_results(&self, results: &[OpResult]) -> Result<Reservation, HttpError> {
+        let mut room = self.reservation();
+        let resized = room
+            .resize_answer(
+                answer::results_bytes(results, answer::text_bytes),
+                answer::results_bytes(results, <[u8]>::len),
+            )
+            .await;
+        resized
+            .map_err(|lost: AnswerLost| HttpError::from_code(ErrorCode::OutcomeUnknown, lost.to_string()))?;
+        Ok(room)
+    }
+
+    /// An empty part of the client's budget for responses.
+    pub(super) fn reservation(&self) -> Reservation {
+        self.memory
+            .for_client(self.node_handle.client().share())
+            .response()
     }
 
     pub(super) async fn status(&self) -> Result<(Header, Box<Status>), HttpError> {

@@ -64,7 +64,7 @@ pub(super) async fn set_key(Extension(api): Shared, request: HttpRequest) -> Out
     };
     let condition = Precondition::of(set.if_revision);
     let (header, written) = api.write_key(&set.key, condition, put, once.as_ref()).await?;
-    Ok(answer::put(&header, &set.key, &written, Previous::Unwanted))
+    Ok(answer::put(&header, &set.key, written, Previous::Unwanted))
 }
 
 pub(super) async fn delete_key(Extension(api): Shared, request: HttpRequest) -> Outcome {
@@ -78,7 +78,7 @@ pub(super) async fn delete_key(Extension(api): Shared, request: HttpRequest) -> 
     };
     let once = IdempotencyKey::of(&parts.headers)?;
     let (header, written) = api.write_key(&key, condition, delete, once.as_ref()).await?;
-    Ok(answer::deleted(&header, &key, &written, Previous::Unwanted))
+    Ok(answer::deleted(&header, &key, written, Previous::Unwanted))
 }
 
 pub(super) async fn status(Extension(api): Shared) -> Outcome {

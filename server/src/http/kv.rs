@@ -109,8 +109,8 @@ pub(super) async fn put(Extension(api): Shared, request: HttpRequest) -> Outcome
     };
     let written = api.write_key(&key, precondition, put, once.as_ref()).await;
     let (header, written) = written.map_err(HttpError::of_header_field)?;
-    let mut response = answer::put(&header, &key, &written, previous);
     let tag = Tag::of(header.epoch, written.revision);
+    let mut response = answer::put(&header, &key, written, previous);
     response.headers_mut().insert(header::ETAG, tag.into());
     Ok(response)
 }
@@ -133,7 +133,7 @@ pub(super) async fn delete(Extension(api): Shared, request: HttpRequest) -> Outc
     let delete = Op::Delete { keys, previous };
     let written = api.write_key(&key, precondition, delete, once.as_ref()).await;
     let (header, written) = written.map_err(HttpError::of_header_field)?;
-    Ok(answer::deleted(&header, &key, &written, previous))
+    Ok(answer::deleted(&header, &key, written, previous))
 }
 
 /// The key in the path, decoded from the original text of the path.

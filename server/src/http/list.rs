@@ -179,7 +179,7 @@ pub(super) fn cursor_text(cursor: &[u8]) -> String {
 
 fn one_page(header: &Header, format: Format, shape: Shape, page: &RangePage) -> Response {
     let mut encoder = Encoder::new(format, shape);
-    let mut out = Vec::new();
+    let mut out = Vec::with_capacity(answer::records_bytes(&page.kvs, answer::text_bytes) + 512);
     encoder.page(&mut out, page);
     encoder.end(&mut out, page);
     let mut fields = format.fields();
@@ -235,12 +235,13 @@ async fn delete_span(api: &Api, query: &Query<'_>, span: &KeySpan, headers: &Hea
     let Some(OpResult::Deleted { count, previous: kvs }) = result.results.first() else {
         return Err(unexpected(&Answer::Txn(result)));
     };
+    let room = api.room_for_results(&result.results).await?;
     let body = DeletedRange {
         deleted: *count,
         revision: result.revision.0,
         previous: (previous == Previous::Wanted).then(|| Record::list(kvs, Shape::Records)),
     };
-    Ok(answer::json(&header, &body))
+    Ok(answer::json_within(&header, &body, Some(room)))
 }
 
 #[cfg(test)]

@@ -15,16 +15,17 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
-use futures_util::stream::{self, Stream, StreamExt};
-use raftkv_protocol::{RangePage, RangeRequest, Shape};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
+use raftkv_protocol::{ErrorCode, RangePage, RangeRequest, Shape};
 
-use super::answer::json_bytes;
+use super::answer::{json_bytes, records_bytes, text_bytes};
 use super::api::Api;
 use super::breaking;
 use super::documents::{self, Nullable, Record};
 use super::error::HttpError;
 use super::list::cursor_text;
 use super::read::remaining;
+use crate::runtime::{Reservation, page_bytes};
 
 /// Bytes of keys and values in a page of a streamed listing.
 pub(super) const STREAMED_PAGE_BYTES: u32 = 128 << 10;
@@ -148,7 +149,7 @@ pub(super) trait PageWriter: Send + 'static {
 
 impl PageWriter for Encoder {
     fn write(&mut self, page: RangePage) -> Bytes {
-        let mut out = Vec::with_capacity(STREAMED_PAGE_BYTES as usize / 4);
+        let mut out = Vec::with_capacity(records_bytes(&page.kvs, text_bytes) + 512);
         self.page(&mut out, &page);
         if page.cursor.is_none() {
             self.end(&mut out, &page);
@@ -171,7 +172,7 @@ pub(super) fn streamed(
     first: RangePage,
     writer: impl PageWriter,
 ) -> Body {
-    let cursor = first.cursor.clone();
+    let (cursor, of_client) = (first.cursor.clone(), api.clone());
     let rest = stream::try_unfold(cursor, move |cursor| {
         let (api, request) = (
             api.clone(),
@@ -189,16 +190,29 @@ pub(super) fn streamed(
             Ok(Some((page, cursor)))
         }
     });
-    Body::from_stream(written(stream::iter([Ok(first)]).chain(rest), writer))
+    let pages = stream::iter([Ok(first)]).chain(rest).and_then(move |page| {
+        let (bytes, mut room) = (records_bytes(&page.kvs, text_bytes), of_client.reservation());
+        async move {
+            // Only large values make a page so long.
+            if bytes > 4 * STREAMED_PAGE_BYTES as usize
+                && room.resize_answer(bytes, page_bytes(&page)).await.is_err()
+            {
+                let message = "too many large values wait to be sent by this node; list fewer ranges at once";
+                return Err(HttpError::from_code(ErrorCode::Overloaded, message));
+            }
+            Ok((page, room))
+        }
+    });
+    Body::from_stream(written(pages, writer))
 }
 
 fn written(
-    pages: impl Stream<Item = Result<RangePage, HttpError>>,
+    pages: impl Stream<Item = Result<(RangePage, Reservation), HttpError>>,
     mut writer: impl PageWriter,
 ) -> impl Stream<Item = io::Result<Bytes>> {
     pages.flat_map(move |page| {
         let (text, error) = match page {
-            Ok(page) => (writer.write(page), None),
+            Ok((page, room)) => (room.keep_for(writer.write(page)), None),
             Err(error) => (Bytes::from_static(writer.before_error()), Some(error)),
         };
         let end = stream::iter(error.as_ref().map(breaking::with_reason)).flatten();
@@ -210,10 +224,11 @@ fn written(
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use raftkv_protocol::{ErrorCode, Revision};
+    use raftkv_protocol::Revision;
 
     use super::super::documents::tests::kv;
     use super::*;
+    use crate::runtime::MemoryBudget;
 
     fn page(keys: &[&'static [u8]], cursor: Option<&'static [u8]>) -> RangePage {
         RangePage {
@@ -233,7 +248,10 @@ mod tests {
     /// The text of a listing, and `<failed>` where its transfer fails.
     fn written(format: Format, pages: &[RangePage], error: Option<HttpError>) -> String {
         let pages = stream::iter(pages.iter().cloned().map(Ok).chain(error.map(Err)));
-        let pieces = super::written(pages, Encoder::new(format, Shape::Records));
+        let pieces = super::written(
+            pages.map_ok(|page| (page, MemoryBudget::default().response())),
+            Encoder::new(format, Shape::Records),
+        );
         let pieces = pieces.map(|piece| piece.map_or_else(|_| b"<failed>".to_vec(), Vec::from));
         let text = pieces.concat().now_or_never().expect("all pages are there");
         String::from_utf8(text).expect("text")

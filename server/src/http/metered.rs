@@ -53,6 +53,7 @@ impl Meter {
             return response;
         }
         held.depend_on(Some(&self.client));
+        held.set(held.bytes().max(Meter::size(&response)));
         response.map(|body| {
             Body::new(MeteredAnswer {
                 body,

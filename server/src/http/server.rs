@@ -117,6 +117,7 @@ impl HttpServer {
         let connections: usize = of_api.map(|port| port.max_connections).sum();
         let etcd_metrics = settings.requests.etcd_metrics;
         let api = Arc::new(Api {
+            memory: settings.memory.clone(),
             etcd_metrics,
             key_total: etcd_metrics.map(|_| KeyTotal::new(node_handle.clone(), bounds.request_timeout)),
             counts: Counts::new(node_handle.state().refusals.clone()),

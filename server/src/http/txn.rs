@@ -1,7 +1,7 @@
 //! `POST /v1/txn` and `POST /v1/increment`.
 
 use axum::extract::{Extension, Request as HttpRequest};
-use raftkv_protocol::{Answer, Branch, Command, Op, OpResult, Shape, Txn};
+use raftkv_protocol::{Answer, Branch, CheckedCommand, Command, Op, OpResult, Shape, Txn, decode_command};
 
 use super::answer;
 use super::api::{Outcome, Shared, unexpected};
@@ -16,20 +16,27 @@ const INCREMENT_EXAMPLE: &str = r#"{"key":"k","by":1}"#;
 /// `POST /v1/txn`
 pub(super) async fn txn(Extension(api): Shared, request: HttpRequest) -> Outcome {
     let (node, once) = api.read_json(request, TXN_EXAMPLE).await?;
-    let body = documents::Txn::parse(&node, &api.limits)?;
-    let command = Command::Txn(body.txn()?);
-    let (header, answer) = api.write(&command, once.as_ref()).await?;
-    match (answer, &command) {
-        (Answer::Txn(result), Command::Txn(txn)) => {
-            let body = documents::TxnResult {
-                succeeded: result.succeeded(),
-                revision: result.revision.0,
-                results: results(txn, result.branch, &result.results),
-            };
-            Ok(answer::json(&header, &body))
-        }
-        (other, _) => Err(unexpected(&other)),
-    }
+    // The parsed body can take thirty times the size of its text, so only the encoded command waits for the answer.
+    let checked = CheckedCommand::new(
+        &Command::Txn(documents::Txn::parse(&node, &api.limits)?.txn()?),
+        &api.limits,
+    )?;
+    drop(node);
+    let encoded = checked.encoded().clone();
+    let (header, answer) = api.write_checked(checked, once.as_ref()).await?;
+    let Answer::Txn(result) = answer else {
+        return Err(unexpected(&answer));
+    };
+    let room = api.room_for_results(&result.results).await?;
+    let Ok(Command::Txn(txn)) = decode_command(&encoded) else {
+        unreachable!("it was encoded above");
+    };
+    let body = documents::TxnResult {
+        succeeded: result.succeeded(),
+        revision: result.revision.0,
+        results: results(&txn, result.branch, &result.results),
+    };
+    Ok(answer::json_within(&header, &body, Some(room)))
 }
 
 /// `POST /v1/increment`

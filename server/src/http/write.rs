@@ -9,6 +9,7 @@ use super::api::{Api, unexpected};
 use super::documents::{Nullable, Record};
 use super::error::HttpError;
 use super::idempotency::IdempotencyKey;
+use crate::runtime::Reservation;
 
 /// The condition of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +43,15 @@ impl Precondition {
 }
 
 /// The result of a write.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) struct Written {
     pub(super) revision: Revision,
     /// Did the write change anything?
     pub(super) is_change: bool,
     /// The previous record, if it was requested.
     pub(super) previous: Option<KeyValue>,
+    /// The memory for its text.
+    pub(super) room: Option<Reservation>,
 }
 
 impl Written {
@@ -85,6 +88,10 @@ impl Api {
             })
         });
         let (header, answer) = self.write(&command, once).await?;
+        let room = match &answer {
+            Answer::Txn(result) => Some(self.room_for_results(&result.results).await?),
+            _ => None,
+        };
         let (revision, is_change, previous) = match answer {
             Answer::Put { revision } => (revision, true, None),
             Answer::Deleted { existed, revision } => (revision, existed, None),
@@ -106,6 +113,7 @@ impl Api {
             revision,
             is_change,
             previous,
+            room,
         };
         Ok((header, written))
     }

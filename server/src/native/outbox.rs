@@ -10,7 +10,7 @@ use raftkv_tls::{Flushed, Stream};
 
 use crate::config::Bounds;
 use crate::load::answer_load;
-use crate::runtime::{MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes};
+use crate::runtime::{AnswerLost, MemoryBudget, Reservation, Transfer, UNCOUNTED_BYTES, page_bytes};
 use crate::transport::socket;
 use crate::workers::{Form, Received};
 
@@ -18,7 +18,13 @@ use crate::workers::{Form, Received};
 pub(super) const COPIED_PART_BYTES: usize = 32 << 10;
 
 /// Memory of queued answers that a connection may have beyond the budget.
-const ALWAYS_QUEUED_BYTES: usize = 1 << 20;
+const ALWAYS_QUEUED_BYTES: usize = 64 << 10;
+
+/// Memory of queued answers beyond which large ones of writes are lost. The link of another node is never closed for them.
+const MOST_QUEUED_BYTES: usize = 128 << 20;
+
+/// Size up to which an empty buffer is kept. The budget does not count it.
+const KEPT_BYTES: usize = 64 << 10;
 
 /// Size from which an answer is counted before it is encoded.
 const LARGE_ANSWER_BYTES: usize = 256 << 10;
@@ -28,12 +34,14 @@ const TOO_MANY_VALUES: &str =
 
 /// Answers are encoded into one buffer, which is written once for all that have arrived together. Beyond a limit they are
 /// queued unencoded, and the connection reads no further request until the client has taken its answers. Queued answers count
-/// against the budget. Beyond that, the read of a value is refused, and the client repeats it.
+/// against the budget. Beyond that, the read of a value or a page is refused, and the client repeats it.
 #[derive(Debug)]
 pub(super) struct Outbox {
     most_requests: usize,
     most_unsent_bytes: usize,
     unsent: BytesMut,
+    /// Its greatest length since it was empty. The buffer stays that large.
+    longest_unsent: usize,
     /// The end of the last frame in `unsent`.
     large_part: Bytes,
     /// Length of `unsent` through its last part of a watch.
@@ -58,6 +66,7 @@ impl Outbox {
             most_requests: bounds.max_connection_requests,
             most_unsent_bytes: bounds.max_connection_unsent_bytes,
             unsent: BytesMut::new(),
+            longest_unsent: 0,
             large_part: Bytes::new(),
             through_parts: 0,
             waiting: Waiting::default(),
@@ -99,11 +108,20 @@ impl Outbox {
             encode_response(&mut self.unsent, request, &response);
             return;
         }
-        let is_too_much = self.waiting.bytes >= ALWAYS_QUEUED_BYTES
-            && value_of(&response).is_some_and(|value| self.waiting.is_new(value))
-            && self.held.is_exceeded();
+        let takes_memory = || match &response.outcome {
+            Ok(Answer::Range(page)) => page_bytes(page) > UNCOUNTED_BYTES,
+            _ => value_of(&response).is_some_and(|value| self.waiting.is_new(value)),
+        };
+        let is_too_much =
+            self.waiting.bytes >= ALWAYS_QUEUED_BYTES && takes_memory() && self.held.is_exceeded();
         if is_too_much {
             response.outcome = Err(Failure::new(ErrorCode::Overloaded, TOO_MANY_VALUES));
+        }
+        let is_large_write = || {
+            matches!(response.outcome, Ok(Answer::Txn(_))) && answer_bytes(&response) >= LARGE_ANSWER_BYTES
+        };
+        if self.waiting.bytes >= MOST_QUEUED_BYTES && is_large_write() {
+            response.outcome = Err(Failure::new(ErrorCode::OutcomeUnknown, AnswerLost.to_string()));
         }
         self.waiting.push(request, response);
         self.count_unsent();
@@ -147,6 +165,7 @@ impl Outbox {
     pub(super) fn flush(&mut self, stream: &Stream) -> io::Result<Flushed> {
         loop {
             let before = self.unsent.len();
+            self.longest_unsent = self.longest_unsent.max(before);
             let mut flushed = socket::flush(stream, &mut self.unsent)?;
             let sent = before - self.unsent.len();
             self.through_parts = self.through_parts.saturating_sub(sent);
@@ -159,6 +178,9 @@ impl Outbox {
                     // The empty rest would keep the whole part.
                     self.large_part = Bytes::new();
                 }
+            }
+            if self.unsent.is_empty() && std::mem::take(&mut self.longest_unsent) > KEPT_BYTES {
+                self.unsent = BytesMut::new();
             }
             self.count_unsent();
             if flushed == Flushed::Part || self.waiting.answers.is_empty() {
@@ -174,7 +196,8 @@ impl Outbox {
 
     /// Counts the unsent answers, and returns the size up to which further ones are encoded.
     fn count_unsent(&mut self) -> usize {
-        self.held.set(self.unsent.len() + self.waiting.bytes);
+        self.held
+            .set(self.unsent.len().max(self.longest_unsent) + self.waiting.bytes);
         match self.held.bytes() > UNCOUNTED_BYTES && self.held.is_exceeded() {
             true => UNCOUNTED_BYTES,
             false => self.most_unsent_bytes,

@@ -20,7 +20,7 @@ use crate::sync::{Mutex, Notify};
 pub(crate) enum LoopEvent {
     /// An input of the replica.
     Input(Input),
-    /// The result of a lookup with large values, which count until the answers of this batch have reached their callers.
+    /// A lookup, a page or a forwarded answer with large values, which count until the answers of this batch have reached their callers.
     LargeInput(Input, super::Delivery),
     /// Log writes up to this one are durable. Contains the duration of the last write with its sync, if it
     /// was one.

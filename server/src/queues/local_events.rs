@@ -30,6 +30,12 @@ impl LocalEvents {
         events.push(input.into());
     }
 
+    /// Queues an event with large values. It can change places with others.
+    pub(crate) fn push_large(&self, input: Input, delivery: super::Delivery) {
+        self.event_queue
+            .send(super::LoopEvent::LargeInput(input, delivery));
+    }
+
     /// Starts a batch of the loop, with or without events.
     pub(crate) fn wake(&self) {
         self.event_queue.wake();

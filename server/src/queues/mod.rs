@@ -4,7 +4,7 @@
 //! event_queue.rs   events and failures from other threads
 //! local_events.rs  events from tasks of the node thread, such as connections
 //! turns.rs         bursts of tasks, in portions
-//! undelivered.rs   limit of the values on their way from the disk to callers
+//! undelivered.rs   limit of the values on their way from the disk or the leader to callers
 //! clock.rs         time of the event loop
 //! ```
 

@@ -1,4 +1,4 @@
-//! Values that were read from disk, and have not reached their callers yet.
+//! Values that were read from disk or from the leader, and have not reached their callers yet.
 //!
 //! A call counts its answer against the budget of responses when it gets it. Until then the answer waits in queues without a
 //! limit, so the threads that read must not outrun those of the callers.
@@ -15,6 +15,8 @@ pub(crate) struct Undelivered {
     /// `None`: the node is stopping, and nothing waits any more.
     bytes: Mutex<Option<usize>>,
     delivered: Condvar,
+    /// The same for one task.
+    for_task: tokio::sync::Notify,
 }
 
 /// A part of [`Undelivered`], until it is dropped.
@@ -25,6 +27,7 @@ impl Undelivered {
         Arc::new(Undelivered {
             bytes: Mutex::new(Some(0)),
             delivered: Condvar::new(),
+            for_task: tokio::sync::Notify::new(),
         })
     }
 
@@ -36,11 +39,19 @@ impl Undelivered {
         let mut bytes = self.lock();
         *bytes = bytes.and_then(change);
         self.delivered.notify_all();
+        self.for_task.notify_one();
     }
 
     pub(crate) fn wait_for_room(&self) {
         let is_full = |bytes: &mut Option<usize>| *bytes >= Some(MOST_BYTES);
         drop(self.delivered.wait_while(self.lock(), is_full));
+    }
+
+    /// Like [`Undelivered::wait_for_room`], for a single task.
+    pub(crate) async fn room(&self) {
+        while *self.lock() >= Some(MOST_BYTES) {
+            self.for_task.notified().await;
+        }
     }
 
     pub(crate) fn add(self: &Arc<Self>, bytes: usize) -> Delivery {

@@ -39,6 +39,9 @@ pub(crate) const WAITING_BYTES: u32 = 64 << 20;
 /// Size for which a waiting request counts at least, so that their number has a limit too.
 const LEAST_WAITING_BYTES: u32 = WAITING_BYTES / 512;
 
+/// Limit of the answers of writes that wait for room, without its reserve. They exist already, and cannot be made again.
+const WAITING_ANSWER_BYTES: u64 = 96 << 20;
+
 /// Memory of the records of a page.
 pub(crate) fn page_bytes(page: &RangePage) -> usize {
     page.kvs
@@ -60,7 +63,8 @@ struct Account {
 #[derive(Debug, Default)]
 struct Ledgers {
     halves: [Mutex<Ledger>; 2],
-    waiting_bodies: Mutex<Shares<ClientKey>>,
+    /// The bodies of requests and the answers of writes that wait for room.
+    waiting: [Mutex<Shares<ClientKey>>; 2],
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -98,36 +102,39 @@ impl MemoryBudget {
         ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn waiting_bodies(&self) -> MutexGuard<'_, Shares<ClientKey>> {
-        let shares = &self.0.ledgers.waiting_bodies;
+    fn waiting(&self, half: Half) -> MutexGuard<'_, Shares<ClientKey>> {
+        let shares = &self.0.ledgers.waiting[half as usize];
         shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A part of [`WAITING_BYTES`], until it is dropped.
-struct WaitingBody {
+/// A part of [`WAITING_BYTES`] or [`WAITING_ANSWER_BYTES`], until it is dropped.
+struct Waiter {
     budget: MemoryBudget,
+    half: Half,
     bytes: u64,
 }
 
-impl WaitingBody {
-    fn new(budget: &MemoryBudget, arriving: u64) -> Result<WaitingBody, Crowded> {
+impl Waiter {
+    fn new(budget: &MemoryBudget, half: Half, bytes: u64, limit: u64) -> Option<Waiter> {
+        let is_admitted = budget.waiting(half).try_add(&budget.0.owner, bytes, limit);
+        is_admitted.then(|| Waiter {
+            budget: budget.clone(),
+            half,
+            bytes,
+        })
+    }
+
+    fn body(budget: &MemoryBudget, arriving: u64) -> Result<Waiter, Crowded> {
         let bytes = arriving.clamp(LEAST_WAITING_BYTES.into(), STREAM_WINDOW_BYTES.into());
-        if !budget
-            .waiting_bodies()
-            .try_add(&budget.0.owner, bytes, WAITING_BYTES.into())
-        {
-            return Err(Crowded);
-        }
-        let budget = budget.clone();
-        Ok(WaitingBody { budget, bytes })
+        Waiter::new(budget, Half::Requests, bytes, WAITING_BYTES.into()).ok_or(Crowded)
     }
 }
 
-impl Drop for WaitingBody {
+impl Drop for Waiter {
     fn drop(&mut self) {
         self.budget
-            .waiting_bodies()
+            .waiting(self.half)
             .remove(&self.budget.0.owner, self.bytes);
     }
 }
@@ -167,6 +174,14 @@ impl Transfer {
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("too many large requests are arriving at this node; the request was not processed, try again later")]
 pub(crate) struct Crowded;
+
+/// Other answers have used up [`WAITING_ANSWER_BYTES`].
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the request was carried out, but its answer is lost, because too many answers with values wait at this node; send fewer \
+     such requests at once"
+)]
+pub(crate) struct AnswerLost;
 
 /// A part of the budget, until it is dropped. Its owner must not wait for a second one of the same half.
 #[derive(Debug)]
@@ -266,6 +281,19 @@ impl Reservation {
         }
     }
 
+    /// Like [`Reservation::resize_first`] for the answer of a write, before it is encoded. Only so many can wait, by
+    /// the memory of their `records`.
+    pub(crate) async fn resize_answer(&mut self, bytes: usize, records: usize) -> Result<(), AnswerLost> {
+        if !self.claim(bytes, Claim::First) {
+            // A forwarded answer keeps the buffer in which it has arrived, and that grows by doubling.
+            let counted = records.next_power_of_two() as u64;
+            let _waiter = Waiter::new(&self.budget, Half::Responses, counted, WAITING_ANSWER_BYTES)
+                .ok_or(AnswerLost)?;
+            Box::pin(self.wait(bytes, Claim::First)).await;
+        }
+        Ok(())
+    }
+
     /// Like [`Reservation::resize`] for the body of an HTTP request. `arriving` is the most that its client can
     /// send during the wait; `None`: further bytes stay in the socket, as with HTTP/1.
     pub(crate) async fn resize_body(&mut self, bytes: usize, arriving: Option<u64>) -> Result<(), Crowded> {
@@ -276,7 +304,7 @@ impl Reservation {
     }
 
     async fn wait_for_body(&mut self, bytes: usize, arriving: Option<u64>) -> Result<(), Crowded> {
-        let place = arriving.map(|arriving| WaitingBody::new(&self.budget, arriving));
+        let place = arriving.map(|arriving| Waiter::body(&self.budget, arriving));
         let _place = place.transpose()?;
         self.wait(bytes, Claim::InTurn).await;
         Ok(())
@@ -326,6 +354,14 @@ impl Reservation {
         self.client = Some(client.clone());
         self.set(data.len());
         Bytes::from_owner(Unsent { data, _held: self })
+    }
+
+    /// Keeps this reservation as long as `data` exists. An earlier end would let all that wait pass the overdraft in turn.
+    pub(crate) fn keep_for(self, data: Bytes) -> Bytes {
+        match self.id {
+            0 => data,
+            _ => Bytes::from_owner(Unsent { data, _held: self }),
+        }
     }
 
     /// Like [`Reservation::until_sent`] for data in pieces. The present size counts until the last one is sent.
@@ -382,12 +418,12 @@ mod tests {
         let budget = MemoryBudget::default();
         let take_all = |number, arriving| {
             let budget = budget.for_client(ClientKey::Address([192, 0, 2, number].into()));
-            std::iter::from_fn(|| WaitingBody::new(&budget, arriving).ok()).collect::<Vec<_>>()
+            std::iter::from_fn(|| Waiter::body(&budget, arriving).ok()).collect::<Vec<_>>()
         };
         for (arriving, places) in [(0, (512, 64)), (256 << 10, (256, 32)), (u64::MAX, (60, 8))] {
             let (first, second) = (take_all(0, arriving), take_all(1, arriving));
             assert_eq!((first.len(), second.len()), places);
-            assert!(budget.waiting_bodies().total() <= 80 << 20);
+            assert!(budget.waiting(Half::Requests).total() <= 80 << 20);
         }
     }
 

@@ -53,8 +53,8 @@ pub(crate) use futures::{boxed, when_woken, within};
 pub(crate) use inbox::Inbox;
 pub(crate) use log_event::LogEventWriter;
 pub(crate) use memory::{
-    Crowded, MemoryBudget, Reservation, STREAM_WINDOW_BYTES, Transfer, UNCOUNTED_BYTES, WAITING_BYTES,
-    page_bytes,
+    AnswerLost, Crowded, MemoryBudget, Reservation, STREAM_WINDOW_BYTES, Transfer, UNCOUNTED_BYTES,
+    WAITING_BYTES, page_bytes,
 };
 pub(crate) use node_handle::{NodeHandle, stopping};
 pub(crate) use node_loop::{NodeLoop, Parts};

@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    AUTHORS, Address, ConnectionContext, FAIR_SHARES, NodeId, Request, RequestId, Response, Sender,
-    decode_response, encode_request,
+    AUTHORS, Address, ConnectionContext, FAIR_SHARES, NodeId, Request, RequestId, Sender, decode_response,
+    encode_request,
 };
 use raftkv_raft::Time;
 use raftkv_tls::{Flushed, Stream};
@@ -20,7 +21,7 @@ use super::dial::{Dialer, Dialled};
 use super::handshake::{self, Incoming};
 use super::socket::{self, Read};
 use crate::internal::Input;
-use crate::queues::{Clock, LocalEvents};
+use crate::queues::{Clock, LocalEvents, Undelivered};
 use crate::replica::{ForwardOutcome, Token};
 
 /// Maximum size of unsent requests. Beyond it the leader does not keep up, and clients receive an error.
@@ -31,6 +32,9 @@ const SMALL_WRITE_BYTES: usize = 4 << 10;
 
 /// Maximum number of pending requests to one leader. It exceeds the limit of the inbox, which knows the clients.
 const MAX_UNANSWERED: usize = 131_072;
+
+/// Size up to which an answer does not count as undelivered.
+const SMALL_ANSWER_BYTES: usize = 64 << 10;
 
 /// A request to forward.
 #[derive(Debug)]
@@ -253,9 +257,13 @@ impl ForwardLink {
         mut incoming: Incoming,
         context: &ConnectionContext,
     ) -> io::Error {
+        let undelivered = Undelivered::new();
         loop {
-            if let Err(error) = self.take_answers(&mut incoming, context) {
-                return error;
+            match self.take_answers(&mut incoming, context, &undelivered) {
+                // Answers count against the budget of memory only when they have reached their calls.
+                Ok(true) => undelivered.room().await,
+                Ok(false) => {}
+                Err(error) => return error,
             }
             match incoming.buffer.fill(stream).await {
                 Ok(Read::Some) => {}
@@ -265,19 +273,30 @@ impl ForwardLink {
         }
     }
 
-    fn take_answers(&self, incoming: &mut Incoming, context: &ConnectionContext) -> io::Result<()> {
+    /// Returns whether one of the answers is large.
+    fn take_answers(
+        &self,
+        incoming: &mut Incoming,
+        context: &ConnectionContext,
+        undelivered: &Arc<Undelivered>,
+    ) -> io::Result<bool> {
+        let mut has_large = false;
         while let Some(frame) = incoming.next_frame()? {
+            let bytes = frame.len();
             let (id, response) = decode_response(frame, context).map_err(handshake::invalid)?;
-            self.answered(id, response);
+            let Some(token) = self.state.borrow_mut().unanswered.remove(&id) else {
+                continue;
+            };
+            let outcome = ForwardOutcome::Answered(response);
+            if bytes > SMALL_ANSWER_BYTES {
+                has_large = true;
+                self.queue
+                    .push_large(Input::Forwarded { token, outcome }, undelivered.add(bytes));
+            } else {
+                self.report(token, outcome);
+            }
         }
-        Ok(())
-    }
-
-    fn answered(&self, id: RequestId, response: Response) {
-        let token = self.state.borrow_mut().unanswered.remove(&id);
-        if let Some(token) = token {
-            self.report(token, ForwardOutcome::Answered(response));
-        }
+        Ok(has_large)
     }
 
     fn report(&self, token: Token, outcome: ForwardOutcome) {

@@ -123,7 +123,8 @@ pub(crate) fn write(stream: &Stream, unsent: &mut impl Buf) -> io::Result<Flushe
 /// Like [`write()`], for a buffer that is used again.
 pub(crate) fn flush(stream: &Stream, unsent: &mut BytesMut) -> io::Result<Flushed> {
     let flushed = write(stream, unsent)?;
-    if unsent.is_empty() && unsent.capacity() > KEPT_BUFFER_BYTES {
+    // The capacity does not include the part that was sent.
+    if unsent.is_empty() && unsent.try_reclaim(KEPT_BUFFER_BYTES + 1) {
         *unsent = BytesMut::new();
     }
     Ok(flushed)

@@ -16,7 +16,7 @@ use crate::internal::Input;
 use crate::queues::{EventQueue, LoopEvent, Undelivered};
 use crate::replica::LookupNumber;
 use crate::store::base::{Base, BaseView};
-use crate::store::{BaseRecords, LOOKUP_BYTES, ScanWanted, StoreError};
+use crate::store::{BaseRecords, LOOKUP_BYTES, ScanFound, ScanWanted, StoreError};
 use crate::sync::Mutex;
 
 /// Maximum number of parallel reads. It follows the queues of disks, not the number of cores.
@@ -94,7 +94,13 @@ impl<V: BaseView> LookupWorkers<V> {
                     return Ok(());
                 };
                 let records = found.records.iter().filter_map(|(_, record)| record.as_ref());
-                let bytes: usize = records.map(|record| record.value.len()).sum();
+                // The ranges of a transaction can have about as many values as a lookup of keys.
+                let of_ranges = matches!(
+                    found.ranges,
+                    Some(ScanFound::Ranges(_) | ScanFound::Receipts(_) | ScanFound::Outlines(_, Some(_)))
+                );
+                let bytes = records.map(|record| record.value.len()).sum::<usize>()
+                    + usize::from(of_ranges) * LOOKUP_BYTES;
                 let is_large = bytes > found.records.len() * UNCOUNTED_BYTES_A_KEY;
                 let input = Input::LookedUp { lookup, found };
                 event_queue.send(match is_large {

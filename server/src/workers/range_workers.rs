@@ -4,13 +4,16 @@
 //! The node decides whose turn it is and limits the jobs in progress (`replica/reading/ranges.rs`). The pool has a thread
 //! for each of them.
 
+use std::sync::Arc;
 use std::thread::JoinHandle;
+
+use raftkv_protocol::MAX_PAGE_BYTES;
 
 use super::pool::Pool;
 use super::store_workers::StoreFiles;
 use crate::config::available_cores;
 use crate::error::ServerError;
-use crate::queues::EventQueue;
+use crate::queues::{EventQueue, LoopEvent, Undelivered};
 use crate::store::{PageJob, PageNumber, PageReader, ScrubJob};
 
 enum RangeJob {
@@ -26,7 +29,13 @@ pub(crate) fn page_readers() -> usize {
 }
 
 /// Queue of the threads, which end when this is dropped.
-pub(crate) struct RangeWorkers(Pool<RangeJob>);
+pub(crate) struct RangeWorkers(Pool<RangeJob>, Arc<Undelivered>);
+
+impl Drop for RangeWorkers {
+    fn drop(&mut self) {
+        self.1.close();
+    }
+}
 
 impl RangeWorkers {
     /// Starts the threads with an open store.
@@ -37,15 +46,22 @@ impl RangeWorkers {
         let (files, reader) = (files.clone(), PageReader::default());
         // Listings, single keys and the scrub.
         let most_threads = 2 * page_readers() + 1;
+        let undelivered = Undelivered::new();
+        let of_threads = Arc::clone(&undelivered);
         let (pool, thread) = Pool::start("range", most_threads, event_queue, move |job, _, event_queue| {
             match job {
-                RangeJob::Read(job) => event_queue.input(files.read_page(&reader, *job)?),
+                RangeJob::Read(job) => {
+                    of_threads.wait_for_room();
+                    let input = files.read_page(&reader, *job)?;
+                    let delivery = of_threads.add(MAX_PAGE_BYTES as usize);
+                    event_queue.send(LoopEvent::LargeInput(input, delivery));
+                }
                 RangeJob::Scrub(job) => event_queue.input(files.scrub(*job)?),
                 RangeJob::Release(number) => reader.release(number),
             }
             Ok(())
         })?;
-        Ok((RangeWorkers(pool), thread))
+        Ok((RangeWorkers(pool, undelivered), thread))
     }
 
     pub(crate) fn read(&self, job: Box<PageJob>) {

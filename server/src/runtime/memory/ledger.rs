@@ -23,11 +23,6 @@ const ROOM: [u64; 2] = [SMALL_ROOM, LARGE_ROOM];
 /// below the middle of the reserve, and stalled lists do not stop the read of a value.
 const SHORT_TIMES: u64 = 8;
 
-/// The answer of a write exists before it has room, and cannot be made again. Up to this size such answers may wait
-/// uncounted, if none is longer than the next one. Further ones are counted as forced.
-const MOST_WAITING: u64 = 64 << 20;
-const LONGEST_ANSWER: u64 = 32 << 20;
-
 /// Size of the large messages beyond which connections are closed at once, however fast they are.
 const MOST_FORCED: u64 = 192 << 20;
 
@@ -55,8 +50,6 @@ pub(super) struct Ledger {
     waiting: Turns<Wish>,
     /// The waiting entry that may grow now.
     next: Option<Wish>,
-    /// The sum of [`Entry::waiting_bytes`].
-    waiting_bytes: u64,
     next_check: Option<Instant>,
     /// The entry that was next at the last check.
     called: Option<u64>,
@@ -69,8 +62,6 @@ struct Entry {
     awaited: Option<Awaited>,
     /// Its position in the queue.
     turn: Option<Turn>,
-    /// Size of the complete answer with which it waits there.
-    waiting_bytes: u64,
 }
 
 /// The size for which an entry waits.
@@ -85,11 +76,6 @@ fn class(bytes: u64) -> usize {
     usize::from(bytes > SMALL_BYTES)
 }
 
-/// The memory that a claim already uses while it waits, if it can be the answer of a write.
-fn answer_bytes(bytes: u64, claim: Claim) -> u64 {
-    bytes * u64::from(claim == Claim::First && bytes <= LONGEST_ANSWER)
-}
-
 impl Ledger {
     pub(super) fn open(&mut self, owner: ClientKey) -> u64 {
         self.last_id += 1;
@@ -98,7 +84,6 @@ impl Ledger {
             bytes: 0,
             awaited: None,
             turn: None,
-            waiting_bytes: 0,
         };
         self.entries.insert(self.last_id, entry);
         self.last_id
@@ -122,7 +107,7 @@ impl Ledger {
             return true;
         } else if self.overdraft == Some(id) {
             !self.fits(id, bytes, self.excess())
-        } else if bytes <= entry.bytes || claim == Claim::Forced || self.cannot_wait(entry, bytes, claim) {
+        } else if bytes <= entry.bytes || claim == Claim::Forced {
             false
         } else {
             let Some(overdraws) = self.decide(id, bytes, claim) else {
@@ -148,11 +133,6 @@ impl Ledger {
         entry.bytes = bytes;
         self.leave_queue(id);
         true
-    }
-
-    /// Returns whether too many complete answers wait already.
-    fn cannot_wait(&self, entry: &Entry, bytes: u64, claim: Claim) -> bool {
-        self.waiting_bytes > MOST_WAITING && entry.turn.is_none() && answer_bytes(bytes, claim) > 0
     }
 
     /// Returns whether an entry overdraws as it grows; `None`: it has to wait.
@@ -215,8 +195,6 @@ impl Ledger {
             Claim::InTurn | Claim::Forced => self.waiting.push(&entry.owner, Wish { id, bytes, signal }),
         };
         self.entry(id).turn = Some(turn);
-        self.entry(id).waiting_bytes = answer_bytes(bytes, claim);
-        self.waiting_bytes += answer_bytes(bytes, claim);
         self.choose_next();
     }
 
@@ -226,8 +204,6 @@ impl Ledger {
             return;
         }
         if let Some(turn) = self.entry(id).turn.take() {
-            let waiting_bytes = std::mem::take(&mut self.entry(id).waiting_bytes);
-            self.waiting_bytes -= waiting_bytes;
             self.called.take_if(|called| *called == id);
             self.waiting.remove(&self.entries[&id].owner, turn);
         }

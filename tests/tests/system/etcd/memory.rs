@@ -35,7 +35,11 @@ fn capped(flags: &[&str]) -> Cluster {
 }
 
 fn peak_mib(cluster: &Cluster) -> usize {
-    let id = cluster.node(0).process_id().expect("a process");
+    peak_mib_of(cluster, 0)
+}
+
+fn peak_mib_of(cluster: &Cluster, node: usize) -> usize {
+    let id = cluster.node(node).process_id().expect("a process");
     let status = std::fs::read_to_string(format!("/proc/{id}/status")).expect("Linux");
     let kib = status
         .split_whitespace()
@@ -378,7 +382,7 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
 }
 
 /// Lets `write` send 100 transactions with answers of 10 MB, which nobody reads.
-fn unread_answers_do_not_pile_up<T>(write: impl AsyncFn(&Cluster) -> T) {
+fn unread_answers_do_not_pile_up<T>(write: &impl AsyncFn(&Cluster) -> T) {
     let cluster = start_nodes_with(1, &["--request-timeout-ms", "600000"]);
     let revision = || cluster.node(0).http().status().map(|status| status.revision);
     block_on(async {
@@ -399,7 +403,7 @@ fn unread_answers_of_writes_do_not_pile_up_in_http() {
     let put = serde_json::json!({"put": {"key": "done", "value": ""}});
     let txn = serde_json::json!({"then": Vec::from_iter((0..10).map(get).chain([put]))});
     let request = http("POST /v1/txn", &txn.to_string());
-    unread_answers_do_not_pile_up(async |cluster| send(cluster.node(0).http_port(), &request).await);
+    unread_answers_do_not_pile_up(&async |cluster| send(cluster.node(0).http_port(), &request).await);
 }
 
 #[test]
@@ -420,7 +424,7 @@ fn unread_answers_of_writes_do_not_pile_up_in_the_native_protocol() {
         then: gets.chain([put]).collect(),
         ..native::Txn::default()
     }));
-    unread_answers_do_not_pile_up(async |cluster| send(cluster.node(0).native_port(), &request).await);
+    unread_answers_do_not_pile_up(&async |cluster| send(cluster.node(0).native_port(), &request).await);
 }
 
 #[test]
@@ -436,7 +440,96 @@ fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
             put
         ]
     });
-    unread_answers_do_not_pile_up(async |cluster| send_call(cluster, "Txn", &txn).await.await);
+    unread_answers_do_not_pile_up(&async |cluster| send_call(cluster, "Txn", &txn).await.await);
+}
+
+/// Sends a request on many connections at once, and reads the answers. Returns the number of those with the status 200.
+fn all_at_once(port: u16, request: &[u8], clients: usize) -> usize {
+    let call = async |_| {
+        let mut stream = send(port, request).await;
+        let mut status = [0; 12];
+        let is_done = stream.read_exact(&mut status).await.is_ok() && status.ends_with(b"200");
+        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.is_ok() && is_done
+    };
+    block_on(join_all((0..clients).map(call)))
+        .into_iter()
+        .filter(|is_done| *is_done)
+        .count()
+}
+
+#[test]
+fn many_writes_with_large_answers_in_json_wait_for_room_or_lose_their_answers() {
+    let mut cluster = start_nodes_with(1, &["--request-timeout-ms", "600000"]);
+    block_on(async { Etcd::of(&cluster, 0).await.fill(10, MB).await });
+    restart_capped(&mut cluster);
+    let port = cluster.node(0).http_port();
+    let of_gateway = http(
+        "POST /v3/kv/put",
+        r#"{"key":"azAwMDAw","ignore_value":true,"prev_kv":true}"#,
+    );
+    assert!(all_at_once(port, &of_gateway, 400) >= 90);
+    assert_peak_below(&cluster, 350);
+    // The cap also counts the memory that the allocator has returned.
+    restart_capped(&mut cluster);
+    let txn = r#"{"then":[{"get":{"prefix":"k"}},{"put":{"key":"done","value":""}}]}"#;
+    assert!(all_at_once(port, &http("POST /v1/txn", txn), 100) >= 6);
+    assert_peak_below(&cluster, 450);
+}
+
+#[test]
+fn large_answers_from_the_leader_do_not_pile_up_in_a_follower() {
+    let cluster = start_nodes_with(3, &["--request-timeout-ms", "600000"]);
+    block_on(async { Etcd::of(&cluster, 0).await.fill(18, MB).await });
+    let follower = (cluster.leader().expect("a leader") + 1) % 3;
+    let txn = r#"{"then":[{"get":{"prefix":"k"}},{"put":{"key":"done","value":""}}]}"#;
+    let port = cluster.node(follower).http_port();
+    assert!(all_at_once(port, &http("POST /v1/txn", txn), 100) >= 3);
+    let peak = peak_mib_of(&cluster, follower);
+    assert!(peak < 350, "{peak} MiB");
+}
+
+#[test]
+fn many_native_connections_that_read_keep_no_buffers_or_pages_beyond_the_budget() {
+    for load in [
+        "get --value-bytes 30000 --keys 3000 --clients 20000 --connections 500",
+        "scan --value-bytes 100000 --keys 500 --clients 1000 --connections 200",
+    ] {
+        let cluster = start_nodes_with(1, &[]);
+        let output = Command::new(&Binaries::get().kvbench)
+            .args(load.split(' '))
+            .args(["--duration", "3s", "--warmup", "0s", "--endpoints"])
+            .args(cluster.endpoints())
+            .output()
+            .expect("kvbench starts");
+        println!("{}", String::from_utf8_lossy(&output.stdout));
+        assert!(peak_mib(&cluster) > 50, "the load has not run: {output:?}");
+        assert_peak_below(&cluster, 450);
+    }
+}
+
+#[test]
+fn control_characters_count_with_their_size_in_json() {
+    let cluster = capped(&["--request-timeout-ms", "600000"]);
+    block_on(async {
+        for key in ["k1", "k2", "k3", "k4", "k5", "k6", "k7", "k8", "k9"] {
+            Etcd::of(&cluster, 0).await.put(key, vec![0; MB]).await;
+        }
+    });
+    let port = cluster.node(0).http_port();
+    let txn = http("POST /v1/txn", r#"{"then":[{"get":{"prefix":"k"}}]}"#);
+    assert_eq!(all_at_once(port, &txn, 6), 6);
+    assert!(all_at_once(port, &http("GET /v1/kv?from=k1&to=k2", ""), 80) > 0);
+    assert_peak_below(&cluster, 400);
+}
+
+#[test]
+fn the_parsed_bodies_of_transactions_do_not_wait_for_their_answers() {
+    let cluster = capped(&["--request-timeout-ms", "600000", "--threads", "2"]);
+    let gets = (0..50_000).map(|number| serde_json::json!({"get": {"key": format!("k{number}")}}));
+    let txn = serde_json::json!({"then": Vec::from_iter(gets)}).to_string();
+    // The node can refuse the last ones as overloaded.
+    assert!(all_at_once(cluster.node(0).http_port(), &http("POST /v1/txn", &txn), 24) >= 12);
+    assert_peak_below(&cluster, 400);
 }
 
 #[test]

@@ -149,7 +149,7 @@ impl Formed {
                 out.push(Output::Record(events));
             }
             let counters = |store: &Store| (store.revision(), store.auth().revision(), store.lease_count());
-            let before = counters(&self.core.store);
+            let (before, event_bytes) = (counters(&self.core.store), self.core.store.event_bytes());
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 let index = entry.id.index;
                 if self.skip_unanswered_read() {
@@ -167,6 +167,10 @@ impl Formed {
                 .restoring
                 .note_applied(entry, before, counters(&self.core.store));
             self.unapplied.pop_front();
+            self.flushes.note_events(
+                self.core.store.event_bytes().wrapping_sub(event_bytes),
+                size_bytes,
+            );
             self.flushes
                 .note_applied(id.index, size_bytes, &self.core.config.retention);
             self.integrity.applied(&mut self.core, now, id);

@@ -35,6 +35,10 @@ use crate::replica::{LogEvent, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{ImmutableMemtable, MemtableNumber, StoreNumber};
 
+/// Size of such events of one memtable as neither it nor the log accounts for. An update that keeps a value is a small entry,
+/// and replaces a record of the same size, but its event has the whole value.
+const MOST_ADDED_EVENT_BYTES: u64 = 8 << 20;
+
 /// Approximate number of points at which the retained part of the log can be cut.
 const MARKS_A_TAIL: u64 = 16;
 
@@ -90,6 +94,8 @@ pub(crate) struct FlushCycle {
     /// Bytes of the entries applied since then, and since the process started.
     log_bytes: u64,
     total_log_bytes: u64,
+    /// Bytes by which their large events exceed twice their size.
+    added_event_bytes: u64,
     /// Number of log writes since then.
     log_writes: u64,
     /// Points at which the log can be cut: an index, and the total bytes of entries up to it. Ascending.
@@ -123,6 +129,7 @@ impl FlushCycle {
             last_trim: LastTrim::new(&core.store),
             log_bytes: 0,
             total_log_bytes: 0,
+            added_event_bytes: 0,
             log_writes: 0,
             marks: VecDeque::from([(applied, 0)]),
             log_base: base,
@@ -195,6 +202,11 @@ impl FlushCycle {
         }
     }
 
+    /// Counts the events of an applied entry, as far as its own size does not account for them.
+    pub(crate) fn note_events(&mut self, event_bytes: usize, entry_bytes: usize) {
+        self.added_event_bytes += event_bytes.saturating_sub(2 * entry_bytes) as u64;
+    }
+
     fn mark(&mut self, index: Index) {
         if self.marks.back().is_none_or(|(marked, _)| *marked < index) {
             self.marks.push_back((index, self.total_log_bytes));
@@ -231,7 +243,7 @@ impl FlushCycle {
 }
 
 impl FlushCycle {
-    /// Returns whether `entry` must wait for the current flush, because the memtables are full or the
+    /// Returns whether `entry` must wait for the current flush, because the memtables or their events are full, or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
     /// start before its end. A leader whose flush waits for space applies what fits in memory, so that reads work.
@@ -243,7 +255,9 @@ impl FlushCycle {
         }
         let is_full =
             !self.is_idle() && core.store.memtables_bytes().1 >= core.store.budget().memtable_bytes();
-        is_full || (self.takes_too_much_away(core) && !gives_history_up(entry))
+        is_full
+            || self.added_event_bytes >= MOST_ADDED_EVENT_BYTES
+            || (self.takes_too_much_away(core) && !gives_history_up(entry))
     }
 
     /// Returns whether no before-images are needed any more. If they are, the entry that trims history is on
@@ -276,6 +290,7 @@ impl FlushCycle {
         let is_due = active >= self.in_turn(core, core.store.budget().freeze_bytes())
             || self.log_bytes >= self.in_turn(core, core.config.retention.freeze_log_bytes)
             || self.log_writes >= self.in_turn(core, core.config.retention.freeze_log_writes)
+            || self.added_event_bytes >= MOST_ADDED_EVENT_BYTES
             || now >= self.next_freeze(core)
             || wanted > Some(self.frozen_through)
             || self.takes_too_much_away(core)
@@ -296,6 +311,7 @@ impl FlushCycle {
         self.frozen_through = core.applied();
         self.frozen_oldest = core.store.oldest_kept();
         self.log_bytes = 0;
+        self.added_event_bytes = 0;
         self.log_writes = 0;
         self.mark(core.applied());
         self.seal(core, immutable, out);

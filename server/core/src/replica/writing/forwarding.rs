@@ -12,6 +12,7 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
 use super::writes::WaitingWrite;
+use crate::rate_limits::answer_bytes;
 use crate::replica::peers::PendingChange;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;
@@ -24,6 +25,9 @@ const FORMER_LEADER_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 
 /// Maximum time for which an answer waits for the local store. A node that lags more still reports the result.
 const APPLIED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Size of the keys and values in such answers. The budget of memory does not see them, so further ones pass at once.
+const MOST_UNAPPLIED_BYTES: u64 = 16 << 20;
 
 /// A request that only the leader can carry out.
 #[derive(Debug)]
@@ -124,6 +128,7 @@ pub(crate) struct Forwards {
     /// Not later than the first deadline.
     until: Time,
     unapplied: Vec<Unapplied>,
+    unapplied_bytes: u64,
 }
 
 impl Forwards {
@@ -132,6 +137,7 @@ impl Forwards {
             sent: BTreeMap::new(),
             until: Time::NEVER,
             unapplied: Vec::new(),
+            unapplied_bytes: 0,
         }
     }
 
@@ -199,7 +205,10 @@ impl Forwards {
                 }
                 return Some(request);
             }
-            ForwardOutcome::Answered(response) if is_write && !is_urgent(&response) => {
+            ForwardOutcome::Answered(response)
+                if is_write && !is_urgent(&response) && self.unapplied_bytes < MOST_UNAPPLIED_BYTES =>
+            {
+                self.unapplied_bytes += response.outcome.as_ref().map_or(0, answer_bytes);
                 self.unapplied.push(Unapplied {
                     ticket: request.into_ticket(),
                     response: passed_on(core, response),
@@ -227,6 +236,7 @@ impl Forwards {
                 || now >= *answer.until.get_or_insert(now.after(wait))
         };
         for answer in self.unapplied.extract_if(.., is_due) {
+            self.unapplied_bytes -= answer.response.outcome.as_ref().map_or(0, answer_bytes);
             out.answer(answer.ticket, answer.response);
         }
     }

@@ -418,6 +418,11 @@ impl Store {
         all.into_iter().flatten().min()
     }
 
+    /// A counter of the bytes of large events, which wraps.
+    pub(crate) fn event_bytes(&self) -> usize {
+        self.events.large_bytes()
+    }
+
     /// Events recorded since the last call, for history; `None` if there are none. Must be called after each
     /// batch. The events of an entry stay here until it is complete.
     pub fn take_events(&mut self) -> Option<EventBlock> {

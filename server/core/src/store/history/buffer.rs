@@ -17,6 +17,9 @@ use crate::store::{MemtableNumber, Slot, SlotRef, Stored};
 const RECENT_BYTES: usize = 2 << 20;
 const RECENT_BLOCKS: usize = 256;
 
+/// Size of a record up to which the limit of the memtable bounds its events well enough.
+const SMALL_EVENT_BYTES: usize = 512;
+
 /// Maximum size of the replaced records of one block, in bytes. A large delete must not keep all its values.
 pub const MAX_REPLACED_BYTES: u64 = 16 << 20;
 
@@ -57,6 +60,7 @@ pub struct EventBuffer {
     keeps_replaced: bool,
     replaced: Vec<Replaced>,
     replaced_bytes: u64,
+    large_bytes: usize,
 }
 
 /// Authors within the current block, at cluster version 1. An empty name stands for none.
@@ -85,6 +89,7 @@ impl Default for EventBuffer {
             keeps_replaced: false,
             replaced: Vec::new(),
             replaced_bytes: 0,
+            large_bytes: 0,
         }
     }
 }
@@ -101,6 +106,10 @@ impl EventBuffer {
             first
         });
         self.revisions = Some((first, revision));
+        let record_bytes = slot.encoded_len();
+        if record_bytes > SMALL_EVENT_BYTES {
+            self.large_bytes = self.large_bytes.wrapping_add(record_bytes);
+        }
         if self.authors.has_changed {
             self.push_author();
         }
@@ -111,7 +120,7 @@ impl EventBuffer {
             revision,
             key,
             &self.author,
-            slot.encoded_len(),
+            record_bytes,
             |out| {
                 slot.encode(out);
             },
@@ -173,6 +182,11 @@ impl EventBuffer {
     #[must_use]
     pub fn len(&self) -> usize {
         self.pointers.len()
+    }
+
+    /// Size of the events of more than [`SMALL_EVENT_BYTES`] that were ever added.
+    pub(in crate::store) fn large_bytes(&self) -> usize {
+        self.large_bytes
     }
 
     /// Returns whether the buffer has no events, and no skipped revisions.

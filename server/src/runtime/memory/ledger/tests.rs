@@ -178,31 +178,21 @@ fn a_reader_is_served_within_a_second_however_many_clients_stall() {
 }
 
 #[test]
-fn answers_of_writes_beyond_all_room_cost_their_client_its_oldest_connections() {
+fn messages_beyond_the_ceiling_cost_their_client_its_oldest_connections() {
     let mut ledger = Ledger::default();
-    // Returns whether the answer waits, and its connection.
-    let mut answer = |number| {
+    let mut force = |number| {
         let (id, transfer) = (ledger.open(client(number)), Transfer::default());
-        let is_granted = ledger.resize(id, 16 * MIB, Claim::First);
-        match is_granted {
-            true => ledger.depend_on(id, Some(&transfer)),
-            false => ledger.enter_queue(id, 16 * MIB, Claim::First, &Arc::default()),
-        }
-        (!is_granted, id, transfer)
+        assert!(ledger.resize(id, 16 * MIB, Claim::Forced));
+        ledger.depend_on(id, Some(&transfer));
+        transfer
     };
-    answer(1);
-    let answers = Vec::from_iter((0..20).map(|_| answer(0)));
-    assert_eq!(answers.iter().filter(|(waits, ..)| *waits).count(), 5);
-    // One has the overdraft, and 15 are counted. That is three too many.
-    let counted = answers
-        .iter()
-        .filter(|(waits, id, _)| !waits && ledger.overdraft != Some(*id));
-    let oldest = Vec::from_iter(counted.take(3).map(|(.., transfer)| Arc::as_ptr(&transfer.0)));
+    let _other = force(1);
+    // With that of the other client, these are three too many.
+    let answers = Vec::from_iter((0..14).map(|_| force(0)));
+    let oldest = Vec::from_iter(answers[..3].iter().map(|transfer| Arc::as_ptr(&transfer.0)));
     let closed = ledger.slow_clients(Instant::now());
     assert_eq!(
         Vec::from_iter(closed.iter().map(|transfer| Arc::as_ptr(&transfer.0))),
         oldest
     );
-    answers.iter().for_each(|(_, id, _)| ledger.close(*id));
-    assert_eq!(ledger.waiting_bytes, 0);
 }
