@@ -419,8 +419,8 @@ impl World {
         }
     }
 
-    /// Returns whether a moving node has durably stored the addresses of the others. Otherwise two nodes that
-    /// moved could never find each other again.
+    /// Returns whether a moving node has durably stored all addresses. Otherwise two nodes that moved could never find each
+    /// other again. Without its own last move, its directory is like an older copy.
     fn knows_where_all_are(&self, node: usize) -> bool {
         let machine = &self.machines[node];
         let is_written = |process: &Process| process.syncing.is_none() && process.writes.is_empty();
@@ -429,8 +429,7 @@ impl World {
         };
         let decided = self.observer.decided_configuration();
         let are_all = decided.is_some_and(|decided| known.configuration() == **decided);
-        let mut others = self.machines.iter().filter(|other| other.slot != node);
-        let are_there = others.all(|other| {
+        let are_there = self.machines.iter().all(|other| {
             let stored = known.everyone().find(|member| member.identity == other.identity);
             stored.is_none_or(|member| member.address == other.address)
         });

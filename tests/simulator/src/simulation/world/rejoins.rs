@@ -16,7 +16,7 @@ use crate::simulation::schedule::Remains;
 const POSE_INTERVAL_US: Micros = 200_000;
 
 /// Identity of the second process. Those of machines are odd.
-const IMPOSTOR: NodeId = NodeId(2);
+const IMPOSTOR: NodeId = NodeId(4);
 
 impl World {
     /// Ends a process that asks for another start.

@@ -178,6 +178,7 @@ impl World {
             machine.crash_in_flush = None;
             machine.disk.heal();
             machine.base.heal();
+            machine.base.set_full(false);
             // The leader may be outside the core, and must accept writes.
             machine.free_bytes = u64::MAX;
             if !is_core {
