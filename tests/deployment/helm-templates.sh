@@ -88,15 +88,10 @@ the_archiver_restarts_with_each_generated_password() {
 }
 
 a_wrong_public_key_is_refused() {
-    local key place other
+    local key other
     key=$(grep -o 'age1.*' client/tests/backup_keys/new.key)
-    for place in 4 30 61; do
-        other=$(tr 'q02-9ac-hj-npr-z' 'pq' <<<"${key:place:1}")
-        refuses 'entry 2 is none, or has a wrong character' \
-            render "archive.existingClaim=a,archive.encryptTo={$key,${key:0:place}$other${key:place+1}}"
-    done
-    # kvctl refuses this key, although its checksum is right.
-    refuses 'entry 1 is none' render "archive.existingClaim=a,archive.encryptTo={age1$(printf 'q%.0s' {1..52})5cu47z}"
+    refuses 'entry 2 is none' render "archive.existingClaim=a,archive.encryptTo={$key,${key:0:61}}"
+    prints "*command: ?kvctl, archive, run, --encrypt-to=$key, -h]*" part trials "archive.existingClaim=a,archive.encryptTo={$key}"
     other=$(cat tests/deployment/post-quantum.pub)
     prints "*--encrypt-to=$other]*" part archiver "archive.existingClaim=a,archive.encryptTo={$other}"
     refuses 'use only one kind' render "archive.existingClaim=a,archive.encryptTo={$key,$other}"

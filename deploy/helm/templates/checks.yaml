@@ -42,10 +42,10 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{- /* The schema would print a secret key in its error. */}}
+{{- /* The schema would print a secret key in its error. The Job in trials.yaml checks the checksums. */}}
 {{- range $index, $key := .Values.archive.encryptTo }}
-{{- if not (include "raftkv.isPublicKey" $key) }}
-{{- fail (printf "archive.encryptTo takes only public keys age1..., which `age-keygen -y KEY_FILE` prints; entry %d is none, or has a wrong character" (add1 $index)) }}
+{{- if not (regexMatch "^age1[a-z0-9]{58,}$" $key) }}
+{{- fail (printf "archive.encryptTo takes only public keys age1..., which `age-keygen -y KEY_FILE` prints; entry %d is none" (add1 $index)) }}
 {{- else if ne (hasPrefix "age1pq1" $key) (hasPrefix "age1pq1" (first $.Values.archive.encryptTo)) }}
 {{- fail "archive.encryptTo has post-quantum keys (age1pq1...) and others: use only one kind" }}
 {{- end }}

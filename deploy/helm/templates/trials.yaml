@@ -71,6 +71,12 @@ spec:
           {{- include "raftkv.jobContainer" . | nindent 10 }}
           command: [kvctl, auth, setup, --backup-user=raftkv-archiver, -h]
         {{- end }}
+        {{- with .Values.archive.encryptTo }}
+        # kvctl checks the keys before it prints the help. Up to 0.5 it accepts all of them here.
+        - name: public-keys
+          {{- include "raftkv.jobContainer" $ | nindent 10 }}
+          command: [kvctl, archive, run, {{ range . }}--encrypt-to={{ . }}, {{ end }}-h]
+        {{- end }}
         - name: check
           {{- include "raftkv.jobContainer" . | nindent 10 }}
           command: [raftkv, config, --check]

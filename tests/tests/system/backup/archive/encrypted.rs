@@ -155,6 +155,23 @@ fn the_status_and_each_refusal_name_the_public_keys() -> Outcome {
     Ok(())
 }
 
+/// The chart checks its keys in this way.
+#[test]
+fn a_public_key_is_checked_before_the_help() -> Outcome {
+    let (key, ports) = (Key::named("old")?, PortBlock::take()?);
+    let kvctl = Kvctl::new(&[ports.port(0)]);
+    let check = |second: &str| kvctl.run(&["archive", "run", "/archive", &key.public, second, "-h"]);
+    let accepted = check(&Key::named("new")?.public);
+    assert!(accepted.stdout.contains("--full-every"), "{accepted:?}");
+    let mistyped = key.public.replace("age19", "age18");
+    let refused = check(&mistyped);
+    let named = mistyped.trim_start_matches("--encrypt-to=");
+    let cause = format!("{named}: --encrypt-to is mistyped");
+    assert!(refused.stderr.contains(&cause), "{refused:?}");
+    assert_eq!(refused.code, Some(2));
+    Ok(())
+}
+
 #[test]
 fn a_secret_key_in_the_wrong_place_is_not_printed() -> Outcome {
     let (key, directory, ports) = (Key::named("old")?, tempfile::tempdir()?, PortBlock::take()?);
