@@ -74,8 +74,10 @@ break_node() {
 }
 
 a_refused_upgrade_changes_nothing() {
-    local before
+    local before key
+    key=$(grep -o 'age1.*' client/tests/backup_keys/old.key)
     begin refused
+    add_claim backups
     start_release --set storage.size=1024Mi
     before=$(state)
     refuses 'keep storage.size=1Gi' try_upgrade --set replicas=1,storage.size=2Gi
@@ -84,6 +86,7 @@ a_refused_upgrade_changes_nothing() {
     refuses 'must be less than or equal to memory limit' try_upgrade --set replicas=1,resources.limits.memory=512Mi
     refuses 'must be a valid CIDR' try_upgrade --set 'replicas=1,networkPolicy.enabled=true,networkPolicy.clients[0].ipBlock.cidr=office'
     refuses 'raftkv-settings' try_upgrade --set replicas=1,image.tag=mistyped --timeout 30s
+    refuses 'is mistyped' try_upgrade --set "replicas=1,printHookLogs=true,archive.existingClaim=backups,archive.encryptTo={${key/age19/age18}}"
     has_voters 3
     prints "$(xargs <<<"$before")" state
     # The way back is open.
@@ -115,16 +118,27 @@ no_pod_stops_while_a_lower_one_is_absent() {
     end
 }
 
+# With MaxUnavailableStatefulSet, the controller does not replace a pod that is pending.
+help_highest_pod() {
+    [[ ${KUBERNETES_GATES:-} == *MaxUnavailableStatefulSet=true* ]] || return 0
+    eventually kubectl wait statefulset/raftkv --timeout 1s \
+        --for "jsonpath={.status.observedGeneration}=$(kubectl get statefulset raftkv --output 'jsonpath={.metadata.generation}')"
+    is_pending raftkv-2
+    prints '*deleted*' kubectl delete pod raftkv-2
+}
+
 upgrades_and_rollbacks_repair_a_broken_cluster() {
     begin broken
     start_release
     upgrade --set "$too_much"
     eventually is_pending raftkv-2
     prints '*success*' helm rollback "$release"
+    help_highest_pod
     is_whole 3
     upgrade --set "$too_much"
     eventually is_pending raftkv-2
     upgrade --set resources.requests.memory=1Gi
+    help_highest_pod
     is_whole 3
     # No pod starts.
     upgrade --set "updateStrategy=OnDelete,$too_much"

@@ -5,6 +5,7 @@
 # It has no kube-proxy and enforces no network policies. Resource limits have no effect, because the control groups of
 # the machine are read-only.
 #   KUBERNETES_BIN_DIR   directory with the programs of Kubernetes 1.34. By default micromamba installs them.
+#   KUBERNETES_GATES     feature gates of the API server and the controllers
 node_address=10.0.0.1
 image_repository=localhost/raftkv
 
@@ -126,11 +127,12 @@ END
         --{tls-cert-file,client-ca-file,kubelet-client-certificate,service-account-key-file}="$pem" \
         --{tls-private-key-file,kubelet-client-key,service-account-signing-key-file}="$key" \
         --service-account-issuer https://kubernetes --service-cluster-ip-range 10.1.0.0/24 \
-        --kubelet-preferred-address-types InternalIP
+        --kubelet-preferred-address-types InternalIP --feature-gates="${KUBERNETES_GATES:-}"
     eventually kubectl get --raw /readyz
     start scheduler kube-scheduler --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0
     start controllers kube-controller-manager --kubeconfig "$KUBECONFIG" --leader-elect=false --secure-port 0 \
-        --flex-volume-plugin-dir "$work/plugins" --pvclaimbinder-sync-period 2s --controllers '*,-nodelifecycle'
+        --flex-volume-plugin-dir "$work/plugins" --pvclaimbinder-sync-period 2s --controllers '*,-nodelifecycle' \
+        --feature-gates="${KUBERNETES_GATES:-}"
     cat >"$work/Corefile" <<END
 . {
     bind $node_address
