@@ -108,6 +108,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a leader with room accepts puts for which no quorum has room (R104)",
     ),
     (
+        "puts_refused_before_space_returns",
+        "a put is refused while the log and the history of earlier writes are about to give way (R130)",
+    ),
+    (
         "full_follower_keeps_appending",
         "a follower stores puts until its disk is full (R104)",
     ),

@@ -278,6 +278,28 @@ fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
 }
 
 #[test]
+fn a_put_waits_for_the_space_that_recent_writes_return() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    let large = || put("large0", &value(b'y'));
+    let room_for_one = 2 * RESERVE + 20_000;
+    cluster.measure(leader, room_for_one);
+    assert!(cluster.call(leader, large()).outcome.is_ok());
+    cluster.measure(leader, RESERVE + RESERVE / 2);
+    let waiting = cluster.ask(leader, large());
+    cluster.run_for(Duration::from_millis(100));
+    cluster.measure(leader, room_for_one);
+    assert_eq!(code(&cluster.wait(waiting)), None);
+
+    cluster.measure(leader, RESERVE + RESERVE / 2);
+    for longest_ms in [600, 10] {
+        let asked = cluster.now;
+        assert_eq!(code(&cluster.call(leader, large())), Some(ErrorCode::NoSpace));
+        assert!(cluster.now.since(asked) < Duration::from_millis(longest_ms));
+    }
+}
+
+#[test]
 fn r104_a_silent_voter_has_no_room_and_costs_history_only_after_a_minute() {
     let mut cluster = filled(3, |_| {});
     let (leader, [full, silent]) = roles(&cluster);

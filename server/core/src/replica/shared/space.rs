@@ -86,6 +86,9 @@ const MEMTABLES_OF_SPARE: u64 = 4;
 const LEAST_MEMTABLES_OF_RESERVE: u64 = 8;
 const LEAST_MEMTABLES_BYTES: u64 = 4 << 20;
 
+/// Accepted writes take space that a flush and a trim soon return. For this long after them, a put waits for it.
+pub(crate) const RECLAIM_TIME: Duration = Duration::from_millis(500);
+
 /// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
 const RECOVERED_RESERVES: u64 = 4;
 
@@ -157,7 +160,9 @@ pub(crate) struct Space {
     free_bytes: u64,
     /// Maximum space that the writes accepted since the last measurement may have used.
     spent_bytes: u64,
-    /// The same for the entries of a leader that this node has stored.
+    /// Time until which their space may still return.
+    reclaiming_until: Time,
+    /// Like `spent_bytes`, for the entries of a leader that this node has stored.
     appended_bytes: u64,
     /// Space for recent deletes of ranges. They take it only with their flush, so each measurement forgets half of it.
     deleting_bytes: u64,
@@ -178,6 +183,7 @@ impl Space {
             room: Room::Enough,
             free_bytes: UNKNOWN,
             spent_bytes: 0,
+            reclaiming_until: Time(0),
             appended_bytes: 0,
             deleting_bytes: 0,
             reserve_bytes,
@@ -436,20 +442,34 @@ impl Space {
         }
     }
 
+    /// The size of the puts that fit now, while further ones should wait for space; `None`: they are refused at once.
+    pub(crate) fn room_before_waiting(&self, now: Time) -> Option<u64> {
+        (now < self.reclaiming_until).then(|| self.room_for_puts().unwrap_or(0))
+    }
+
+    /// The size of the puts that leave the reserve free; `None`: none are accepted.
+    fn room_for_puts(&self) -> Option<u64> {
+        let bytes = match self.reserve_bytes {
+            0 => UNKNOWN,
+            reserve_bytes => self
+                .spare_bytes()
+                .saturating_sub(self.spent_bytes + reserve_bytes),
+        };
+        (self.room == Room::Enough && self.voters.lack.is_none()).then_some(bytes / WRITTEN_FOR_EACH)
+    }
+
     /// Returns whether there is space for writes of this size, and counts them if so: between two
     /// measurements a fast disk can take more than the reserve.
-    pub(crate) fn takes(&mut self, bytes: u64) -> bool {
-        let spent_bytes = self
-            .spent_bytes
-            .saturating_add(bytes.saturating_mul(WRITTEN_FOR_EACH));
-        if self.room != Room::Enough || self.voters.lack.is_some() {
+    pub(crate) fn takes(&mut self, now: Time, bytes: u64) -> bool {
+        let Some(room_bytes) = self.room_for_puts() else {
             return false;
-        }
-        if self.spare_bytes().saturating_sub(spent_bytes) < self.reserve_bytes {
+        };
+        if bytes > room_bytes {
             self.room = Room::Doubtful;
             return false;
         }
-        self.spent_bytes = spent_bytes;
+        self.spent_bytes += bytes * WRITTEN_FOR_EACH;
+        self.reclaiming_until = now.after(RECLAIM_TIME);
         true
     }
 
@@ -501,7 +521,7 @@ mod tests {
     fn the_refusal_of_a_large_put_names_no_limit_that_is_already_met() {
         let mut space = Space::new(4 << 20);
         space.measured(6 << 20);
-        assert!(!space.takes(1 << 20));
+        assert!(!space.takes(Time(0), 1 << 20));
         assert!(
             space
                 .explanation()
@@ -657,7 +677,7 @@ mod tests {
         assert_eq!(most(3200 + 210), Some(210));
         assert_eq!(most(3200 + 10), Some(207));
         space.measured(3200 + 5000);
-        assert!(space.takes(500));
+        assert!(space.takes(Time(0), 500));
         assert_eq!(space.most_image_bytes(7), Some(3000), "each byte may become four");
         assert_eq!(Space::new(0).most_image_bytes(7), None);
     }
@@ -665,21 +685,21 @@ mod tests {
     #[test]
     fn what_was_admitted_counts_until_the_disk_is_measured_again() {
         let mut space = Space::new(1000);
-        assert!(space.takes(1 << 40), "nothing is known yet");
+        assert!(space.takes(Time(0), 1 << 40), "nothing is known yet");
         space.measured(1800);
-        assert!(space.takes(150));
-        assert!(!space.takes(51), "600 of 800 bytes are spent");
-        assert!(!space.takes(1), "until it is measured");
+        assert!(space.takes(Time(0), 150));
+        assert!(!space.takes(Time(0), 51), "600 of 800 bytes are spent");
+        assert!(!space.takes(Time(0), 1), "until it is measured");
         assert!(!space.is_low(), "only a measurement decides");
         space.measured(1250);
-        assert!(space.takes(50));
-        assert!(!space.takes(50));
+        assert!(space.takes(Time(0), 50));
+        assert!(!space.takes(Time(0), 50));
         space.measured(1249);
         assert!(
             space.is_low(),
             "after a refusal, the free space must clearly exceed the reserve"
         );
         space.measured(999);
-        assert!(!space.takes(0));
+        assert!(!space.takes(Time(0), 0));
     }
 }

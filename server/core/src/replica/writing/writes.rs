@@ -323,7 +323,11 @@ impl Writes {
             out.answer(write.ticket, core.version_too_low(&write.command));
         }
         self.survey_ranges(core, &mut batch, out);
-        room::refuse_without_space(core, &mut batch, out);
+        let disk_bytes = core.space.room_before_waiting(now);
+        planted!("puts_refused_before_space_returns" => let disk_bytes = disk_bytes.and(None));
+        if disk_bytes.is_none() {
+            room::refuse_without_space(core, now, &mut batch, out);
+        }
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
         let limit = core.store.budget().memtable_bytes();
@@ -335,10 +339,10 @@ impl Writes {
         if batch.is_empty() && !have_waited {
             return self.give_back(batch);
         }
-        let admitted = self.admission.select(now, &mut batch, allowance);
+        let admitted = self.admission.select(now, &mut batch, allowance, disk_bytes);
         self.throttle.admitted(admitted);
-        if have_waited {
-            room::refuse_without_space(core, &mut batch, out);
+        if have_waited || disk_bytes.is_some() {
+            room::refuse_without_space(core, now, &mut batch, out);
         }
         self.propose(core, now, batch, out);
     }

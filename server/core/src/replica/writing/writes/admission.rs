@@ -16,12 +16,16 @@ use raftkv_raft::{Index, Time};
 use super::WaitingWrite;
 use super::window::{LONE_US, Owner, SHARED_US, Window, is_open_ended, owner_of, weight_of};
 use crate::replica::shared::expiry::Expiry;
+use crate::replica::shared::space::RECLAIM_TIME;
 use crate::replica::writing::backlog::{Backlog, REPORT_INTERVAL, REPORTED_DELAY};
 use crate::replica::writing::throttle::LEAST_BURST_BYTES;
 use crate::shares::Shares;
 
 /// Time after which the write of a large share is refused.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
+
+// Otherwise a put on a full disk would be refused as too much work.
+const _: () = assert!(RECLAIM_TIME.as_micros() < LONGEST_WAIT.as_micros());
 
 /// Share up to which a client waits until its timeout, and does not wait for followers, in microseconds.
 const SMALL_SHARE_US: u64 = SHARED_US;
@@ -75,6 +79,7 @@ struct Room {
     open_places: usize,
     /// See [`Admission::select`].
     allowance: u64,
+    disk_bytes: u64,
     /// Growth of the memtable by the writes so far.
     bytes: u64,
 }
@@ -84,6 +89,13 @@ impl Room {
     fn has_bytes_for(&self, write: &WaitingWrite) -> bool {
         self.bytes + memtable_bytes(write) <= self.allowance
             || (self.bytes == 0 && self.allowance >= LEAST_BURST_BYTES)
+    }
+
+    /// Returns whether a put waits for disk space. It ends that early enough to be refused with the real cause.
+    fn lacks_disk_for(&self, now: Time, Queued { write, due, .. }: &Queued) -> bool {
+        self.bytes + memtable_bytes(write) > self.disk_bytes
+            && write.command.grows_the_store()
+            && due.since(now) > LONGEST_WAIT.saturating_sub(RECLAIM_TIME)
     }
 }
 
@@ -101,7 +113,7 @@ pub(super) struct Admission {
     selected: (u64, bool),
     /// Time of the next attempt; `None`: after the next applied entry.
     attempt_at: Option<Time>,
-    /// Whether a flush has ended the last attempt.
+    /// Whether a flush or a lack of space has delayed a write in the last attempt.
     is_slowed: bool,
     /// Time until which large shares wait for a follower.
     held_until: Time,
@@ -139,8 +151,14 @@ impl Admission {
     }
 
     /// Replaces the new writes in `batch` by those that enter the log now, and returns their size in the memtable.
-    /// `allowance` is the size that a flush allows; `None`: unlimited.
-    pub(super) fn select(&mut self, now: Time, batch: &mut Vec<WaitingWrite>, allowance: Option<u64>) -> u64 {
+    /// `allowance` is the size that a flush allows, and `disk_bytes` that beyond which puts wait for space; `None`: unlimited.
+    pub(super) fn select(
+        &mut self,
+        now: Time,
+        batch: &mut Vec<WaitingWrite>,
+        allowance: Option<u64>,
+        disk_bytes: Option<u64>,
+    ) -> u64 {
         let (mut weight, mut bytes, mut has_open) = (0, 0, false);
         for write in batch.iter() {
             self.window.hear(now, write.command.sender());
@@ -148,9 +166,9 @@ impl Admission {
             bytes += memtable_bytes(write);
             has_open |= is_open_ended(&write.command);
         }
-        let allowance = allowance.unwrap_or(u64::MAX);
+        let (allowance, disk_bytes) = (allowance.unwrap_or(u64::MAX), disk_bytes.unwrap_or(u64::MAX));
         let is_plain = !has_open && self.is_empty() && now >= self.held_until;
-        if is_plain && bytes <= allowance && weight <= self.window.room(now) {
+        if is_plain && bytes <= allowance.min(disk_bytes) && weight <= self.window.room(now) {
             self.selected = (weight, false);
             return bytes;
         }
@@ -163,6 +181,7 @@ impl Admission {
             weight: self.window.room(now),
             open_places: self.window.open_places(),
             allowance,
+            disk_bytes,
             bytes: 0,
         };
         let mut taken = self.take_turns(now, &mut room);
@@ -225,7 +244,7 @@ impl Admission {
         while room.weight > 0
             && let Some((_, owner, open_places)) = turns.pop()
             && let Some(queue) = self.queues.get_mut(&owner)
-            && let Some(Queued { write, .. }) = queue.front()
+            && let Some(queued @ Queued { write, .. }) = queue.front()
         {
             let is_open = is_open_ended(&write.command);
             let (cost_us, weight) = self.window.cost(&write.command);
@@ -234,6 +253,10 @@ impl Admission {
             }
             if now < self.held_until && self.shares.of(&owner) + cost_us > SMALL_SHARE_US {
                 mark("write waits for a follower");
+                continue;
+            }
+            if room.lacks_disk_for(now, queued) {
+                self.is_slowed = true;
                 continue;
             }
             if !room.has_bytes_for(write) {

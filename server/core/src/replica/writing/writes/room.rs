@@ -1,6 +1,7 @@
 //! Refusals of writes for which the leader's disk has no room (R104). `surveys.rs` has those for the deletes of ranges.
 
 use raftkv_protocol::{Command, ErrorCode, decode_command};
+use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
 use super::WaitingWrite;
@@ -12,9 +13,14 @@ pub(super) const NO_ROOM_TO_DELETE: &str =
     "a delete writes its keys again, and the disk has no room for so many; nothing was changed";
 
 /// Refuses the puts of `batch` if there is no disk space for them.
-pub(super) fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
+pub(super) fn refuse_without_space(
+    core: &mut Core,
+    now: Time,
+    batch: &mut Vec<WaitingWrite>,
+    out: &mut Outbox,
+) {
     let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
-    if !batch.is_empty() && !core.space.takes(batch.iter().map(encoded).sum()) {
+    if !batch.is_empty() && !core.space.takes(now, batch.iter().map(encoded).sum()) {
         let explanation = core.space.explanation();
         for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
             mark("put refused for want of space");
