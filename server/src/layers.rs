@@ -40,7 +40,7 @@ const LAYERS: &[&[&str]] = &[
     &["cold_files", "watch"],
     &["log", "store"],
     &["identity_file"],
-    &["client", "disk", "membership", "shares"],
+    &["answer_size", "client", "disk", "membership", "shares"],
 ];
 
 /// Files outside of the layers: the roots of library and program, and these tests.

@@ -4,6 +4,7 @@
 
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
+mod answer_size;
 pub mod client;
 pub mod cold_files;
 pub mod data_directory;

@@ -10,14 +10,13 @@
 #[cfg(test)]
 mod tests;
 
-use postcard::ser_flavors::Size;
 use raftkv_protocol::{
-    Answer, Command, HistorySubject, Keys, LeaseId, LeaseQuery, LimitScope, MAX_RATE_LIMITS, Op, RateLimit,
-    Request, Txn, decode_command,
+    Command, HistorySubject, Keys, LeaseId, LeaseQuery, LimitScope, MAX_RATE_LIMITS, Op, RateLimit, Request,
+    Txn, decode_command,
 };
 use raftkv_raft::Time;
-use serde::Serialize;
 
+pub use crate::answer_size::answer_bytes;
 use crate::client::Client;
 use crate::rights::keys_of;
 
@@ -155,27 +154,6 @@ fn visit_txn(txn: &Txn<'_>, visit: &mut impl FnMut(Keys<'_>)) {
                 .iter()
                 .for_each(|nested| visit_txn(nested, visit)),
         }
-    }
-}
-
-/// Size of the records in an answer, in bytes.
-#[must_use]
-pub fn answer_bytes(answer: &Answer) -> u64 {
-    fn size(value: &impl Serialize) -> u64 {
-        postcard::serialize_with_flavor(value, Size::default()).map_or(0, |size: usize| size as u64)
-    }
-    match answer {
-        Answer::Found(record)
-        | Answer::Read {
-            record: Some(record), ..
-        } => size(record),
-        Answer::Txn(result) => size(&result.results),
-        Answer::Range(page) => size(&page.kvs),
-        Answer::History(page) => size(&page.changes),
-        Answer::Diff(page) => size(&page.differences),
-        Answer::Lease(lease) => size(lease),
-        Answer::Leases(leases) => size(leases),
-        _ => 0,
     }
 }
 

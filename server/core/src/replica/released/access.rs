@@ -6,9 +6,10 @@ use raftkv_protocol::Revision;
 use raftkv_raft::{Index, Time};
 
 use super::Node;
-use crate::internal::{Output, RemainingFiles, Replica};
 use crate::log::LogDamage;
-use crate::replica::DataLoss;
+use crate::replica::interface::Replica;
+use crate::replica::peers::standing::loss::RemainingFiles;
+use crate::replica::{DataLoss, Output};
 use crate::store::history::HistoryRepair;
 
 /// Puts the adapter around a replica, whose last poll has left these outputs.

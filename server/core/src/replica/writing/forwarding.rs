@@ -12,7 +12,7 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
 use super::writes::WaitingWrite;
-use crate::rate_limits::answer_bytes;
+use crate::answer_size::answer_bytes;
 use crate::replica::peers::PendingChange;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::expiry::Expiry;

@@ -22,6 +22,9 @@
 //! **Later starts do not wait.** But until a second node votes, a restored one stops serving when a peer answers from another
 //! cluster, unless that is its predecessor and stops (R110). It serves again after another answer, or after a restart.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeName};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
@@ -106,11 +109,7 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
         return Standing::Join;
     }
     let answers = own.answers(statements, now);
-    planted!("forming_without_every_peer" => let answers = {
-        let agreed = Vec::from_iter(answers.iter().filter(|(_, answer)| matches!(answer, Stance::Equal { names_us: true, .. })).cloned());
-        let is_first = own.records.is_none() && own.peers.iter().all(|(name, _)| *name > own.node.name);
-        if is_first && agreed.len() * 2 >= answers.len() { agreed } else { answers }
-    });
+    planted!("forming_without_every_peer" => let answers = planted::majority_of(own, answers));
     if let Some(obstacle) = obstacle(own, &answers, statements, now) {
         return Standing::Wait(obstacle);
     }
