@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::Command;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
@@ -451,10 +452,12 @@ fn all_at_once(port: u16, request: &[u8], clients: usize) -> usize {
         let is_done = stream.read_exact(&mut status).await.is_ok() && status.ends_with(b"200");
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.is_ok() && is_done
     };
-    block_on(join_all((0..clients).map(call)))
-        .into_iter()
-        .filter(|is_done| *is_done)
-        .count()
+    // The answers can have gigabytes, which take longer than `block_on` waits.
+    let calls =
+        async { tokio::time::timeout(Duration::from_secs(600), join_all((0..clients).map(call))).await };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let results = runtime.expect("a runtime").block_on(calls).expect("all answers");
+    results.into_iter().filter(|is_done| *is_done).count()
 }
 
 #[test]
