@@ -105,6 +105,9 @@ spec:
   minReadySeconds: 5
   {{- if include "raftkv.isOnDelete" . }}
   updateStrategy: {type: OnDelete, rollingUpdate: null}
+  {{- else if include "raftkv.isConnected" . }}
+  # Helm can only remove a default that it has set itself. Other tools would report a drift where Kubernetes drops the field.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0, maxUnavailable: 1}}
   {{- else }}
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   {{- end }}
