@@ -52,6 +52,10 @@ pub const HAS_HOOKS: bool =
 #[cfg(feature = "simulation")]
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "read_index_of_another_history_accepted",
+        "a follower serves a linearizable read before it sees that its leader lacks its committed entries (R109)",
+    ),
+    (
         "other_history_below_the_base_accepted",
         "a follower that has cut its log follows a leader that lacks its committed entries (R19)",
     ),

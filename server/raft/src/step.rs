@@ -65,6 +65,13 @@ impl Raft {
         self.shared.has_other_history
     }
 
+    /// Lets a campaign leave out this many terms, if this process has neither voted nor heard a leader. A majority that
+    /// starts from older copies has forgotten its later terms, and must not use one of them again (R109).
+    #[doc(hidden)]
+    pub fn skip_terms_at_start(&mut self, count: u64) {
+        self.shared.skipped_terms = count;
+    }
+
     /// The first entry that this node has appended as the present leader.
     #[doc(hidden)]
     #[must_use]

@@ -519,6 +519,7 @@ impl Formed {
         let applied = self.core.applied();
         let mut has_moved = false;
         self.follow_waits(now, out);
+        self.core.skip_forgotten_terms(now);
         self.peers.end_silent_accusation(&mut self.core, now, out);
         self.peers.decide_part(&mut self.core, now, out);
         if self.core.mode().votes && now >= self.core.raft.next_deadline() {

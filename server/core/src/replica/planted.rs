@@ -12,6 +12,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a member that lags refuses the moved node in favour of its former machine (R108)",
     ),
     (
+        "forgotten_terms_used_again",
+        "a majority of older copies writes other entries with the terms and indices of the lost ones (R109)",
+    ),
+    (
         "founded_beside_damaged_files",
         "an empty node founds a cluster while a damaged member calls it (R102)",
     ),

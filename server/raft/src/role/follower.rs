@@ -266,6 +266,13 @@ impl Follower {
             }
             return;
         }
+        // The index is that of an entry of this term. A log that is committed up to there without one has another history,
+        // as the next append will show (R109). Only the bootstrap entry is in all histories.
+        let is_committed = index.is_some_and(|index| index > Index::FIRST && index <= shared.commit());
+        let is_foreign = is_committed && shared.log.last().term != shared.term();
+        if is_foreign && !mutant("read_index_of_another_history_accepted") {
+            return;
+        }
         // The leader has committed this index: the read need not wait for an append that says so.
         self.leader_commit = self.leader_commit.max(index);
         self.advance_commit(shared);

@@ -225,6 +225,47 @@ fn r109_the_node_with_lost_writes_stops_and_the_cluster_names_it() {
     );
 }
 
+/// Both histories begin with one election from the same logs.
+#[test]
+fn r109_older_copies_use_no_term_of_the_lost_writes() {
+    let start = |cluster: &mut Cluster, machines: &[usize]| {
+        for machine in machines {
+            cluster.start(*machine);
+            cluster.tell(*machine, Input::WallClock { origin_us: 1 << 50 });
+        }
+    };
+    for new_writes in [1, 40] {
+        let mut cluster = site(3, 2, 4);
+        (0..3).for_each(|machine| cluster.tell(machine, Input::WallClock { origin_us: 1 << 50 }));
+        write(&mut cluster, 0, "common");
+        cluster.run_for(WHILE);
+        (0..3).for_each(|machine| cluster.kill(machine));
+        [1, 2]
+            .into_iter()
+            .for_each(|machine| cluster.copy_directory(machine, machine + 2));
+        start(&mut cluster, &[0, 1, 2]);
+        wait_for(&mut cluster, 0..3);
+        (0..20).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
+        cluster.run_for(Duration::from_secs(2));
+        (0..3).for_each(|machine| cluster.kill(machine));
+        [1, 2]
+            .into_iter()
+            .for_each(|machine| cluster.copy_directory(machine + 2, machine));
+        start(&mut cluster, &[1, 2]);
+        wait_for(&mut cluster, [1, 2]);
+        (0..new_writes).for_each(|number| write(&mut cluster, 1, &format!("new{number}")));
+        start(&mut cluster, &[0]);
+        let read = cluster.call(0, get("new0", Consistency::Linearizable));
+        assert!(read.outcome.is_err(), "{read:?}");
+        cluster.run_for(Duration::from_secs(3));
+        assert!(problem(&cluster, 0).contains("may have their only copy"));
+        assert_eq!(
+            cluster.node(1).warnings(cluster.now)[0].kind,
+            WarningKind::LostWrites
+        );
+    }
+}
+
 /// Loses all of three nodes, and recovers the first alone.
 fn recovered(seed: u64, listed: &[usize]) -> Cluster {
     let mut cluster = site(3, 0, seed);

@@ -34,6 +34,9 @@ const WALL_TOLERANCE: Duration = Duration::from_millis(100);
 /// Time within which a new leader records its wall-clock time, if that is necessary.
 const RECORD_WITHIN: Duration = Duration::from_secs(5);
 
+/// Time since the last entry for which the first campaign after a start leaves out one term. Elections are rarer.
+const SKIPPED_TERM_US: u64 = 100_000;
+
 /// Minimum interval between ticks for deadlines that have passed.
 const DUE_TICK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -384,6 +387,21 @@ impl Core {
         if self.propose(now, vec![proposal]).is_ok() {
             mark("time of day recorded");
             self.clock.record_proposed(now, wall_time);
+        }
+    }
+
+    /// Makes the first term after a start later than all that the cluster can have used since the last entry here (R109).
+    /// Otherwise older copies would write other entries with the ids of the lost ones, and no node could see the conflict.
+    pub(crate) fn skip_forgotten_terms(&mut self, now: Time) {
+        if self.raft.leader().is_none()
+            && self.members.current().members.len() > 1
+            && let Some(newest) = self.store.wall_clock().newest()
+            && let Some(now_us) = self.clock.own_wall_us(now)
+        {
+            let last_us = newest.wall_at(self.clock.seen_us());
+            let count = now_us.saturating_sub(last_us) / SKIPPED_TERM_US;
+            planted!("forgotten_terms_used_again" => let count = 0);
+            self.raft.skip_terms_at_start(count);
         }
     }
 

@@ -85,7 +85,7 @@ impl Quarantine {
         };
         format!(
             "{differs}; the node has stopped serving, and a restart does not change that. Keep its data \
-             directory for a bug report, and replace the node (kvctl member replace NAME) with an empty one"
+             directory: it shows a bug, or has writes that the others have lost. Then replace the node (kvctl member replace NAME) with an empty one"
         )
     }
 }
