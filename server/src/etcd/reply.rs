@@ -246,7 +246,7 @@ impl Reply {
     }
 
     async fn in_pieces(self, mut pieces: Pieces, held: Reservation) -> Response {
-        // A buffer that grows by itself can take twice the room.
+        // The buffer is allocated once, because reallocation can double its size.
         let expected = match self.encoding {
             _ if !self.is_whole => 0,
             Encoding::Grpc => held.bytes() + UNCHUNKED_BYTES,

@@ -169,7 +169,7 @@ pub(super) fn json(header: &Header, body: &impl Serialize) -> Response {
     json_within(header, body, None)
 }
 
-/// Like [`json`], for a body that can have room already. A buffer that grows by itself can take twice as much.
+/// Like [`json`], with an optional reservation. The buffer gets that size, because reallocation can double it.
 pub(super) fn json_within(header: &Header, body: &impl Serialize, room: Option<Reservation>) -> Response {
     let mut response = Response::new(match room {
         Some(room) => {

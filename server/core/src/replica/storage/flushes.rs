@@ -35,7 +35,7 @@ use crate::replica::{LogEvent, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{ImmutableMemtable, MemtableNumber, StoreNumber};
 
-/// Size of such events of one memtable as neither it nor the log accounts for. An update that keeps a value is a small entry,
+/// Maximum size of the events that neither the memtable nor the log counts. An update that keeps a value is a small entry,
 /// and replaces a record of the same size, but its event has the whole value.
 const MOST_ADDED_EVENT_BYTES: u64 = 8 << 20;
 

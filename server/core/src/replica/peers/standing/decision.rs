@@ -229,7 +229,7 @@ impl Own<'_> {
             (Some(cluster), Some(records)) => match &introduced.restore {
                 Some(restore) if Some(restore.origin) == records.origin => match restore.has_begun {
                     false if lists_agree(ours, theirs) => equal(&restore.waiting),
-                    // Of two that join each other, the smaller name begins.
+                    // The node with the smaller name begins if two nodes join each other.
                     false
                         if restore.waiting.contains(&ours.identity)
                             && (!self.joins || ours.name < theirs.name) =>

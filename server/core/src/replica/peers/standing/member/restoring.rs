@@ -159,7 +159,7 @@ impl Restoring {
     /// Notes the counters around an applied entry. An expiry is no write: the predecessor makes it too.
     pub(crate) fn note_applied(&mut self, entry: &Entry, before: Counters, after: Counters) {
         static TICK: LazyLock<CheckedCommand> = LazyLock::new(CheckedCommand::tick);
-        // A restored node renews the key of login tokens by itself.
+        // The renewal of the login key after a restore is not a write of a client.
         let renews_key =
             |command| matches!(command, Command::Auth(auth) if matches!(*auth, AuthCommand::RenewKey(_)));
         self.has_other_write |= after.2 > before.2
