@@ -300,6 +300,47 @@ fn a_put_waits_for_the_space_that_recent_writes_return() {
 }
 
 #[test]
+fn a_burst_of_puts_takes_turns_for_the_space_and_none_is_told_that_the_disk_is_full() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    let room_for_one = 2 * RESERVE + 20_000;
+    cluster.measure(leader, room_for_one);
+    let burst = [(); 8].map(|()| cluster.ask(leader, put("large0", &value(b'y'))));
+    for _ in &burst {
+        cluster.run_for(Duration::from_millis(110));
+        cluster.measure(leader, room_for_one);
+    }
+    assert_eq!(burst.map(|call| code(&cluster.wait(call))), [None; 8]);
+}
+
+#[test]
+fn a_put_does_not_wait_for_the_space_of_much_smaller_writes() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    cluster.measure(leader, RESERVE + RESERVE / 2);
+    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
+    let asked = cluster.now;
+    let answer = cluster.call(leader, put("large0", &value(b'y')));
+    assert_eq!(code(&answer), Some(ErrorCode::NoSpace));
+    assert!(cluster.now.since(asked) < Duration::from_millis(10));
+}
+
+#[test]
+fn r104_a_leader_that_refuses_deletes_does_not_recommend_them() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, followers) = roles(&cluster);
+    for follower in followers {
+        cluster.measure(follower, RESERVE - 1);
+    }
+    cluster.run_for(Duration::from_millis(10));
+    assert!(problem(&cluster, leader).contains("deletes still work"));
+    let (bytes, for_merges) = (0, RESERVE);
+    cluster.tell(leader, Input::FreeSpace { bytes, for_merges });
+    let problem = problem(&cluster, leader);
+    assert!(problem.contains("all writes are refused"), "{problem}");
+}
+
+#[test]
 fn r104_a_silent_voter_has_no_room_and_costs_history_only_after_a_minute() {
     let mut cluster = filled(3, |_| {});
     let (leader, [full, silent]) = roles(&cluster);

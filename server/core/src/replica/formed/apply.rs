@@ -5,10 +5,11 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{EntryId, EntryKind, Envelope, Ready, RoleName, Time, Transition};
 
 use super::Formed;
+use crate::replica::peers::standing::member::WriteCounters;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::translate;
 use crate::replica::{LogEvent, Output};
-use crate::store::{Applied, PREFETCHED_AT_ONCE, Store};
+use crate::store::{Applied, PREFETCHED_AT_ONCE};
 
 impl Formed {
     /// Turns one `Ready` into effects, and applies its committed entries.
@@ -148,8 +149,7 @@ impl Formed {
             {
                 out.push(Output::Record(events));
             }
-            let counters = |store: &Store| (store.revision(), store.auth().revision(), store.lease_count());
-            let (before, event_bytes) = (counters(&self.core.store), self.core.store.event_bytes());
+            let (before, event_bytes) = (WriteCounters::of(&self.core.store), self.core.store.event_bytes());
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 let index = entry.id.index;
                 if self.skip_unanswered_read() {
@@ -165,7 +165,7 @@ impl Formed {
             self.peers
                 .member
                 .restoring
-                .note_applied(entry, before, counters(&self.core.store));
+                .note_applied(entry, before, WriteCounters::of(&self.core.store));
             self.unapplied.pop_front();
             self.flushes.note_events(
                 self.core.store.event_bytes().wrapping_sub(event_bytes),

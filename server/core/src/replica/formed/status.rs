@@ -17,9 +17,14 @@ impl Formed {
         let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle(now));
         let shortage = shortage.or_else(|| self.appends.shortage(core));
         let ready = shortage.is_none() && obstacle.is_none() && !backlog.prevents_readiness(role);
+        // That explanation offers deletes, which an exhausted disk refuses too.
+        let lack = self
+            .peers
+            .lack_of_room(core, now)
+            .filter(|_| !core.is_disk_exhausted());
         let main = obstacle
             .or_else(|| backlog.delay_explanation())
-            .or_else(|| Some(self.peers.lack_of_room(core, now)?.explanation()))
+            .or_else(|| Some(lack?.explanation()))
             .or_else(|| hindrance(core))
             .or_else(|| backlog.explanation());
         let problems = [

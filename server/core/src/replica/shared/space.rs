@@ -86,7 +86,7 @@ const MEMTABLES_OF_SPARE: u64 = 4;
 const LEAST_MEMTABLES_OF_RESERVE: u64 = 8;
 const LEAST_MEMTABLES_BYTES: u64 = 4 << 20;
 
-/// Accepted writes take space that a flush and a trim soon return. For this long after them, a put waits for it.
+/// Accepted writes take space that a flush and a trim soon return. Their count fades over this time.
 pub(crate) const RECLAIM_TIME: Duration = Duration::from_millis(500);
 
 /// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
@@ -153,6 +153,15 @@ struct Postponed {
     free_bytes: u64,
 }
 
+/// The space for puts, in bytes of their commands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoomForPuts {
+    /// What fits at present.
+    pub(crate) free_bytes: u64,
+    /// What may fit in addition, once the space of recent writes has returned.
+    pub(crate) returning_bytes: u64,
+}
+
 /// Free space and reserve.
 #[derive(Clone, Debug)]
 pub(crate) struct Space {
@@ -160,8 +169,8 @@ pub(crate) struct Space {
     free_bytes: u64,
     /// Maximum space that the writes accepted since the last measurement may have used.
     spent_bytes: u64,
-    /// Time until which their space may still return.
-    reclaiming_until: Time,
+    /// Size of the recent writes, and the time until which their space may still return.
+    returning: (u64, Time),
     /// Like `spent_bytes`, for the entries of a leader that this node has stored.
     appended_bytes: u64,
     /// Space for recent deletes of ranges. They take it only with their flush, so each measurement forgets half of it.
@@ -183,7 +192,7 @@ impl Space {
             room: Room::Enough,
             free_bytes: UNKNOWN,
             spent_bytes: 0,
-            reclaiming_until: Time(0),
+            returning: (0, Time(0)),
             appended_bytes: 0,
             deleting_bytes: 0,
             reserve_bytes,
@@ -442,9 +451,13 @@ impl Space {
         }
     }
 
-    /// The size of the puts that fit now, while further ones should wait for space; `None`: they are refused at once.
-    pub(crate) fn room_before_waiting(&self, now: Time) -> Option<u64> {
-        (now < self.reclaiming_until).then(|| self.room_for_puts().unwrap_or(0))
+    /// The space for which puts take turns; `None`: all are refused at once.
+    pub(crate) fn room_to_share(&self, now: Time) -> Option<RoomForPuts> {
+        let (free_bytes, (recent_bytes, until)) = (self.room_for_puts(), self.returning);
+        (free_bytes.is_some() || now < until).then_some(RoomForPuts {
+            free_bytes: free_bytes.unwrap_or(0),
+            returning_bytes: if now < until { recent_bytes } else { 0 },
+        })
     }
 
     /// The size of the puts that leave the reserve free; `None`: none are accepted.
@@ -469,7 +482,9 @@ impl Space {
             return false;
         }
         self.spent_bytes += bytes * WRITTEN_FOR_EACH;
-        self.reclaiming_until = now.after(RECLAIM_TIME);
+        let (earlier_bytes, until) = self.returning;
+        let left_bytes = u128::from(earlier_bytes) * until.since(now).as_micros() / RECLAIM_TIME.as_micros();
+        self.returning = (left_bytes as u64 + bytes, now.after(RECLAIM_TIME));
         true
     }
 

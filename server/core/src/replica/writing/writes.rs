@@ -323,9 +323,9 @@ impl Writes {
             out.answer(write.ticket, core.version_too_low(&write.command));
         }
         self.survey_ranges(core, &mut batch, out);
-        let disk_bytes = core.space.room_before_waiting(now);
-        planted!("puts_refused_before_space_returns" => let disk_bytes = disk_bytes.and(None));
-        if disk_bytes.is_none() {
+        let disk = core.space.room_to_share(now);
+        planted!("puts_refused_before_space_returns" => let disk = disk.and(None));
+        if disk.is_none() {
             room::refuse_without_space(core, now, &mut batch, out);
         }
         let (_, active) = core.store.memtables_bytes();
@@ -339,9 +339,9 @@ impl Writes {
         if batch.is_empty() && !have_waited {
             return self.give_back(batch);
         }
-        let admitted = self.admission.select(now, &mut batch, allowance, disk_bytes);
+        let admitted = self.admission.select(now, &mut batch, allowance, disk);
         self.throttle.admitted(admitted);
-        if have_waited || disk_bytes.is_some() {
+        if have_waited || disk.is_some() {
             room::refuse_without_space(core, now, &mut batch, out);
         }
         self.propose(core, now, batch, out);

@@ -19,7 +19,8 @@ pub(crate) const LEAST_TIMEOUT: Duration = Duration::from_secs(120);
 ///
 /// The backup contains all keys, revisions, leases and history, including every write that was
 /// acknowledged before it began. It is read from the first endpoint that can be reached; that node
-/// keeps serving requests meanwhile. A Cargo build names the program `server` instead of `raftkv`.
+/// keeps serving requests meanwhile. It first flushes its memory, so a --timeout below 120 s counts as
+/// 120 s. A Cargo build names the program `server` instead of `raftkv`.
 ///
 /// Example: kvctl backup monday.raftkv
 #[derive(Args, Debug)]

@@ -16,7 +16,7 @@ use raftkv_raft::{Index, Time};
 use super::WaitingWrite;
 use super::window::{LONE_US, Owner, SHARED_US, Window, is_open_ended, owner_of, weight_of};
 use crate::replica::shared::expiry::Expiry;
-use crate::replica::shared::space::RECLAIM_TIME;
+use crate::replica::shared::space::{RECLAIM_TIME, RoomForPuts};
 use crate::replica::writing::backlog::{Backlog, REPORT_INTERVAL, REPORTED_DELAY};
 use crate::replica::writing::throttle::LEAST_BURST_BYTES;
 use crate::shares::Shares;
@@ -57,8 +57,8 @@ const WRITE_OVERHEAD_BYTES: u64 = 176;
 
 const TOO_MUCH_WORK: &str = "writes arrive faster than the cluster can commit and apply them, and the clients that \
     cause the most work are refused first; nothing was proposed, retry later";
-const SLOW_FLUSH: &str =
-    "writes arrive faster than this node's disk can store them; nothing was proposed, retry later";
+const SLOW_FLUSH: &str = "writes arrive faster than this node's disk can store them, or return their space; nothing was \
+    proposed, retry later";
 
 fn memtable_bytes(write: &WaitingWrite) -> u64 {
     write.command.encoded().len() as u64 + WRITE_OVERHEAD_BYTES
@@ -79,7 +79,7 @@ struct Room {
     open_places: usize,
     /// See [`Admission::select`].
     allowance: u64,
-    disk_bytes: u64,
+    disk: Option<RoomForPuts>,
     /// Growth of the memtable by the writes so far.
     bytes: u64,
 }
@@ -91,11 +91,13 @@ impl Room {
             || (self.bytes == 0 && self.allowance >= LEAST_BURST_BYTES)
     }
 
-    /// Returns whether a put waits for disk space. It ends that early enough to be refused with the real cause.
-    fn lacks_disk_for(&self, now: Time, Queued { write, due, .. }: &Queued) -> bool {
-        self.bytes + memtable_bytes(write) > self.disk_bytes
-            && write.command.grows_the_store()
-            && due.since(now) > LONGEST_WAIT.saturating_sub(RECLAIM_TIME)
+    /// Returns whether a put waits for disk space. One that cannot fit even then passes, and is refused with the real cause.
+    fn lacks_disk_for(&self, write: &WaitingWrite) -> bool {
+        let bytes = memtable_bytes(write);
+        let waits = |disk: RoomForPuts| {
+            self.bytes + bytes > disk.free_bytes && bytes <= disk.free_bytes + disk.returning_bytes
+        };
+        write.command.grows_the_store() && self.disk.is_some_and(waits)
     }
 }
 
@@ -151,13 +153,13 @@ impl Admission {
     }
 
     /// Replaces the new writes in `batch` by those that enter the log now, and returns their size in the memtable.
-    /// `allowance` is the size that a flush allows, and `disk_bytes` that beyond which puts wait for space; `None`: unlimited.
+    /// `allowance` is the size that a flush allows, and `disk` the space for which puts wait; `None`: unlimited.
     pub(super) fn select(
         &mut self,
         now: Time,
         batch: &mut Vec<WaitingWrite>,
         allowance: Option<u64>,
-        disk_bytes: Option<u64>,
+        disk: Option<RoomForPuts>,
     ) -> u64 {
         let (mut weight, mut bytes, mut has_open) = (0, 0, false);
         for write in batch.iter() {
@@ -166,7 +168,8 @@ impl Admission {
             bytes += memtable_bytes(write);
             has_open |= is_open_ended(&write.command);
         }
-        let (allowance, disk_bytes) = (allowance.unwrap_or(u64::MAX), disk_bytes.unwrap_or(u64::MAX));
+        let allowance = allowance.unwrap_or(u64::MAX);
+        let disk_bytes = disk.map_or(u64::MAX, |disk| disk.free_bytes);
         let is_plain = !has_open && self.is_empty() && now >= self.held_until;
         if is_plain && bytes <= allowance.min(disk_bytes) && weight <= self.window.room(now) {
             self.selected = (weight, false);
@@ -181,7 +184,7 @@ impl Admission {
             weight: self.window.room(now),
             open_places: self.window.open_places(),
             allowance,
-            disk_bytes,
+            disk,
             bytes: 0,
         };
         let mut taken = self.take_turns(now, &mut room);
@@ -244,7 +247,7 @@ impl Admission {
         while room.weight > 0
             && let Some((_, owner, open_places)) = turns.pop()
             && let Some(queue) = self.queues.get_mut(&owner)
-            && let Some(queued @ Queued { write, .. }) = queue.front()
+            && let Some(Queued { write, .. }) = queue.front()
         {
             let is_open = is_open_ended(&write.command);
             let (cost_us, weight) = self.window.cost(&write.command);
@@ -255,7 +258,7 @@ impl Admission {
                 mark("write waits for a follower");
                 continue;
             }
-            if room.lacks_disk_for(now, queued) {
+            if room.lacks_disk_for(write) {
                 self.is_slowed = true;
                 continue;
             }

@@ -24,6 +24,7 @@ use raftkv_raft::{self as raft, Time};
 
 use self::replacement::Replacements;
 use self::restoring::Restoring;
+pub(crate) use self::restoring::WriteCounters;
 use super::decision::{Standing, decide, is_listed};
 use super::rivals::{Ground, Rival, is_contested};
 use super::{ASK_INTERVAL, CALL_INTERVAL, LASTING, Logged, TELL_INTERVAL, WARNING};

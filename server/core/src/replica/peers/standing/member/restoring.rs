@@ -28,6 +28,7 @@ use crate::replica::shared::members::{is_only_voter, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::{MAX_ADDRESSES, Part};
 use crate::replica::{LogEvent, Origin};
+use crate::store::Store;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Onset {
@@ -39,8 +40,23 @@ enum Onset {
     Superseded,
 }
 
-/// The revision of the keys, that of the users, and the number of leases.
-type Counters = (Revision, u64, usize);
+/// The numbers of a store that show a write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WriteCounters {
+    revision: Revision,
+    auth_revision: u64,
+    leases: usize,
+}
+
+impl WriteCounters {
+    pub(crate) fn of(store: &Store) -> WriteCounters {
+        WriteCounters {
+            revision: store.revision(),
+            auth_revision: store.auth().revision(),
+            leases: store.lease_count(),
+        }
+    }
+}
 
 /// State of a node whose cluster may come from a restore or a recovery.
 #[derive(Debug)]
@@ -131,7 +147,8 @@ impl Restoring {
         matches!(self.stage, Onset::Waiting | Onset::Superseded)
     }
 
-    /// The last revision that the cluster has reached without a write of its own.
+    /// The last revision that the cluster has reached without a write of its own. After a write that takes no revision it is 0,
+    /// so the stored origin needs no further field.
     pub(super) fn first_revision(&self) -> Option<Revision> {
         let none = self.has_other_write.then_some(Revision(0));
         none.or_else(|| Some(self.past_expiries(self.origin?.revision?)))
@@ -157,14 +174,15 @@ impl Restoring {
     }
 
     /// Notes the counters around an applied entry. An expiry is no write: the predecessor makes it too.
-    pub(crate) fn note_applied(&mut self, entry: &Entry, before: Counters, after: Counters) {
+    pub(crate) fn note_applied(&mut self, entry: &Entry, before: WriteCounters, after: WriteCounters) {
         static TICK: LazyLock<CheckedCommand> = LazyLock::new(CheckedCommand::tick);
         // The renewal of the login key after a restore is not a write of a client.
         let renews_key =
             |command| matches!(command, Command::Auth(auth) if matches!(*auth, AuthCommand::RenewKey(_)));
-        self.has_other_write |= after.2 > before.2
-            || (after.1 > before.1 && !decode_command(&entry.payload).is_ok_and(renews_key));
-        let (before, after) = (before.0, after.0);
+        self.has_other_write |= after.leases > before.leases
+            || (after.auth_revision > before.auth_revision
+                && !decode_command(&entry.payload).is_ok_and(renews_key));
+        let (before, after) = (before.revision, after.revision);
         if before != after && (entry.kind != EntryKind::Command || entry.payload == *TICK.encoded()) {
             let continues = self.expiries.1 == before;
             self.expiries = (if continues { self.expiries.0 } else { before }, after);
