@@ -52,9 +52,12 @@ impl<D: Directory> StoreFiles<D> {
             return Err(error);
         }
         tracing::warn!(
-            "the disk is full, so a flush waits; nothing is lost. Free disk space, or enlarge the volume"
+            "the disk is full, so a flush waits, and older history gives way; no write is lost. Free disk space, or enlarge the volume"
         );
-        Ok(Input::FlushLacksSpace { store: self.number })
+        Ok(Input::FlushLacksSpace {
+            store: self.number,
+            widest_trim: self.history.widest_trim(),
+        })
     }
 
     /// Flushes a memtable. `rest` gets the number of bytes after each write, and can limit the rate.

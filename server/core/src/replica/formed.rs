@@ -243,7 +243,10 @@ impl Formed {
                 self.integrity.files_checked(now, checked, out);
             }
             Input::Sealed { store, memtable } => self.flushes.sealed(&self.core, now, (store, memtable), out),
-            Input::FlushLacksSpace { store } => self.flushes.lacks_space(&mut self.core, now, store),
+            Input::FlushLacksSpace { store, widest_trim } => {
+                self.flushes
+                    .lacks_space(&mut self.core, now, (store, widest_trim), out);
+            }
             Input::MemtableFlushed {
                 store,
                 memtable,

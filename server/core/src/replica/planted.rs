@@ -16,6 +16,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a majority of older copies writes other entries with the terms and indices of the lost ones (R109)",
     ),
     (
+        "kept_values_take_no_space",
+        "updates that keep large values are accepted although they do not fit on the disk (R130)",
+    ),
+    (
         "founded_beside_damaged_files",
         "an empty node founds a cluster while a damaged member calls it (R102)",
     ),
@@ -138,6 +142,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "stuck_leader_stays",
         "a leader whose worker hangs keeps leading, unless the log is affected",
+    ),
+    (
+        "history_blocks_a_flush",
+        "a flush waits for ever, while the disk is full of history (R130)",
     ),
     (
         "force_ignored",

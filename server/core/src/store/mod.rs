@@ -101,7 +101,7 @@ pub use apply::lookup::{BaseRecords, Looked, Missing, ReceiptsFound, ScanFound, 
 pub use apply::machine::{Applied, Store};
 #[doc(hidden)]
 pub use apply::once::IdempotencyKeys;
-pub(crate) use apply::ranges::deleted_ranges_of;
+pub(crate) use apply::ranges::Rewritten;
 pub use apply::ranges::{RangesFound, RangesWanted, ranges_of};
 pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Command, Consistency, ErrorCode, Keys, Op, Previous, Revision, Txn};
+use raftkv_protocol::{Command, Consistency, ErrorCode, Keys, Lifetime, Op, Previous, Revision, Txn};
 
 use super::cluster::{Cluster, code, delete, found, get, put};
 use super::flushes::{tiny, write_many};
@@ -326,6 +326,26 @@ fn a_put_does_not_wait_for_the_space_of_much_smaller_writes() {
 }
 
 #[test]
+fn an_update_needs_room_for_the_value_that_it_keeps() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    let update = Op::Update {
+        key: b"large0",
+        value: None,
+        lifetime: Lifetime::Kept,
+        previous: Previous::Unwanted,
+    };
+    let txn = Command::EtcdTxn(Txn {
+        then: [update].into_iter().collect(),
+        ..Default::default()
+    });
+    for (beyond_reserve, refusal) in [(60_000, None), (20_000, Some(ErrorCode::NoSpace))] {
+        cluster.measure(leader, RESERVE + beyond_reserve);
+        assert_eq!(code(&cluster.call(leader, write(&txn))), refusal);
+    }
+}
+
+#[test]
 fn r104_a_leader_that_refuses_deletes_does_not_recommend_them() {
     let mut cluster = filled(1, |_| {});
     let (leader, followers) = roles(&cluster);
@@ -452,12 +472,16 @@ fn r104_former_files_are_given_up_below_the_reserve_unless_the_state_is_damaged(
     }
 }
 
-#[test]
-fn a_flush_waits_for_room_while_its_leader_serves_reads() {
+fn pending_flushes(cluster: &Cluster, machine: usize) -> usize {
+    cluster.node(machine).store().unwrap().pending_flushes()
+}
+
+/// A leader whose disk has become full during a flush, after so many earlier ones. It can commit nothing.
+fn with_full_disk_in_a_flush(flushes: usize) -> (Cluster, usize) {
     // The log has larger segments then, and needs no new one.
     let mut cluster = filled(0, |config| config.retention.log_tail_entries = 1000);
+    (0..flushes).for_each(|_| overwrite(&mut cluster, 1, b'x'));
     let leader = cluster.leader().unwrap();
-    let pending = |cluster: &Cluster| cluster.node(leader).store().unwrap().pending_flushes();
     let is_seal = |input: &Input| matches!(input, Input::Sealed { .. });
     cluster.slow_down(leader, is_seal, Duration::from_millis(500));
     // One memtable is frozen, and the next is full.
@@ -472,6 +496,21 @@ fn a_flush_waits_for_room_while_its_leader_serves_reads() {
         cluster.run_for(Duration::from_secs(1));
         cluster.measure(leader, 0);
     }
+    (cluster, leader)
+}
+
+#[test]
+fn history_gives_way_to_a_flush_that_finds_the_disk_full() {
+    let (mut cluster, leader) = with_full_disk_in_a_flush(8);
+    assert_eq!(cluster.node(leader).store().unwrap().oldest_kept(), Revision(1));
+    assert!(cluster.oldest_readable(leader) > Revision(8));
+    cluster.run_until("the flush", |cluster| pending_flushes(cluster, leader) == 0);
+}
+
+#[test]
+fn a_flush_waits_for_room_while_its_leader_serves_reads() {
+    let (mut cluster, leader) = with_full_disk_in_a_flush(0);
+    let pending = |cluster: &Cluster| pending_flushes(cluster, leader);
     assert_eq!((cluster.leader(), pending(&cluster)), (Some(leader), 1));
     assert!(found(&cluster.call(leader, get("b", Consistency::Linearizable))).is_some());
     assert_eq!(code(&cluster.call(leader, delete("a"))), Some(ErrorCode::NoSpace));

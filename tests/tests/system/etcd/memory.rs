@@ -445,12 +445,15 @@ fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
 }
 
 /// Sends a request on many connections at once, and reads the answers. Returns the number of those with the status 200.
+/// A call of the gateway that is refused as too much work is repeated.
 fn all_at_once(port: u16, request: &[u8], clients: usize) -> usize {
-    let call = async |_| {
+    let call = async |_| loop {
         let mut stream = send(port, request).await;
         let mut status = [0; 12];
         let is_done = stream.read_exact(&mut status).await.is_ok() && status.ends_with(b"200");
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.is_ok() && is_done
+        if !(status.ends_with(b"429") && request.starts_with(b"POST /v3/")) {
+            break tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.is_ok() && is_done;
+        }
     };
     // The answers can have gigabytes, which take longer than `block_on` waits.
     let calls =

@@ -149,6 +149,7 @@ impl Formed {
                     ticket,
                     command,
                     is_surveyed: false,
+                    kept_bytes: 0,
                 });
             }
         }

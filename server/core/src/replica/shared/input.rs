@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_protocol::internal::{Message, NodeMessage};
-use raftkv_protocol::{Address, NodeId, PeerMessage, Request};
+use raftkv_protocol::{Address, NodeId, PeerMessage, Request, Revision};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, WriteNumber};
 
 use super::warnings::Warning;
@@ -68,7 +68,11 @@ pub enum Input {
         history: HistoryStatistics,
     },
     /// The seal or the flush of a memtable has found the disk full. It can be repeated.
-    FlushLacksSpace { store: StoreNumber },
+    FlushLacksSpace {
+        store: StoreNumber,
+        /// The trim of history that frees the most space; `None`: none frees any.
+        widest_trim: Option<Revision>,
+    },
     /// Number of tombstones in the LSM store.
     Tombstones { rows: u64 },
     /// The log starts after this entry now.

@@ -248,16 +248,14 @@ impl FlushCycle {
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
     /// start before its end. A leader whose flush waits for space applies what fits in memory, so that reads work.
     pub(crate) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
-        let leads = core.raft.role() == RoleName::Leader;
-        if core.store.is_within_entry() || (leads && core.space.flush_waits() && core.store.fits_in_memory())
-        {
+        let has_many_events = self.added_event_bytes >= MOST_ADDED_EVENT_BYTES;
+        let serves_reads = core.raft.role() == RoleName::Leader && core.space.flush_waits();
+        if core.store.is_within_entry() || (serves_reads && core.store.fits_in_memory() && !has_many_events) {
             return false;
         }
         let is_full =
             !self.is_idle() && core.store.memtables_bytes().1 >= core.store.budget().memtable_bytes();
-        is_full
-            || self.added_event_bytes >= MOST_ADDED_EVENT_BYTES
-            || (self.takes_too_much_away(core) && !gives_history_up(entry))
+        is_full || has_many_events || (self.takes_too_much_away(core) && !gives_history_up(entry))
     }
 
     /// Returns whether no before-images are needed any more. If they are, the entry that trims history is on
@@ -327,7 +325,13 @@ impl FlushCycle {
     }
 
     /// Handles a seal or a flush that has found the disk full. It waits for a later measurement.
-    pub(crate) fn lacks_space(&mut self, core: &mut Core, now: Time, store: StoreNumber) {
+    pub(crate) fn lacks_space(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        (store, widest_trim): (StoreNumber, Option<Revision>),
+        out: &mut Outbox,
+    ) {
         if store != core.store_number {
             return;
         }
@@ -338,6 +342,11 @@ impl FlushCycle {
         };
         mark("flush waits for space");
         core.space.postpone_flush(now);
+        // This node alone gives up history, because an entry that trims it would wait for this flush (R130).
+        planted!("history_blocks_a_flush" => let widest_trim = widest_trim.and(None));
+        if let Some(oldest_kept) = widest_trim {
+            out.push(Output::TrimHistory { oldest_kept });
+        }
     }
 
     /// Reduces a limit by up to a quarter, depending on this node's position in the member list. All members

@@ -40,6 +40,16 @@ pub(crate) struct WaitingWrite {
     pub(crate) command: CheckedCommand,
     /// Whether the ranges that the write depends on were scanned (`surveys.rs`).
     pub(crate) is_surveyed: bool,
+    /// Size of the stored values that it writes again, as far as that scan has counted them.
+    pub(crate) kept_bytes: u64,
+}
+
+impl WaitingWrite {
+    /// Size of the data that it stores.
+    fn stored_bytes(&self) -> u64 {
+        planted!("kept_values_take_no_space" => return self.command.encoded().len() as u64);
+        self.command.encoded().len() as u64 + self.kept_bytes
+    }
 }
 
 /// A write that this node has appended to its log as leader.

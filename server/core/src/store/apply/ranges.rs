@@ -253,30 +253,42 @@ pub fn ranges_of(command: &[u8]) -> Vec<KeyRange> {
     joined.into_iter().map(KeyRange::from).collect()
 }
 
-/// The ranges that a command can delete, in any branch.
-pub(crate) fn deleted_ranges_of(command: &[u8]) -> Vec<KeyRange> {
-    fn add(txn: &Txn<'_>, spans: &mut Vec<KeySpan>) {
-        for op in txn.then.iter().chain(&txn.otherwise) {
-            match *op {
-                Op::Delete {
-                    keys: Keys::Range { from, to },
-                    ..
-                } => spans.push(KeySpan {
-                    from: Bytes::copy_from_slice(from),
-                    to: to.map(Bytes::copy_from_slice),
-                }),
-                Op::Txn(encoded) => add(&nested(encoded), spans),
-                _ => {}
+/// The stored data that a command can write again, in any branch.
+#[derive(Debug, Default)]
+pub(crate) struct Rewritten {
+    /// The ranges that it deletes, ascending and disjoint.
+    pub(crate) deleted: Vec<KeyRange>,
+    /// The keys that it updates without a value of its own.
+    pub(crate) kept: Vec<KeyRange>,
+}
+
+impl Rewritten {
+    pub(crate) fn by(command: &[u8]) -> Rewritten {
+        fn add(txn: &Txn<'_>, deleted: &mut Vec<KeySpan>, kept: &mut Vec<KeyRange>) {
+            for op in txn.then.iter().chain(&txn.otherwise) {
+                match *op {
+                    Op::Delete {
+                        keys: Keys::Range { from, to },
+                        ..
+                    } => deleted.push(KeySpan {
+                        from: Bytes::copy_from_slice(from),
+                        to: to.map(Bytes::copy_from_slice),
+                    }),
+                    Op::Update { key, value: None, .. } => kept.push(KeyRange::key(key)),
+                    Op::Txn(encoded) => add(&nested(encoded), deleted, kept),
+                    _ => {}
+                }
             }
         }
+        let (mut deleted, mut kept) = (Vec::new(), Vec::new());
+        match decode_command(command) {
+            Ok(Command::Once { command, .. }) => return Rewritten::by(command),
+            Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) => add(&txn, &mut deleted, &mut kept),
+            _ => {}
+        }
+        let deleted = KeySpan::joined(deleted).into_iter().map(KeyRange::from).collect();
+        Rewritten { deleted, kept }
     }
-    let mut spans = Vec::new();
-    match decode_command(command) {
-        Ok(Command::Once { command, .. }) => return deleted_ranges_of(command),
-        Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) => add(&txn, &mut spans),
-        _ => {}
-    }
-    KeySpan::joined(spans).into_iter().map(KeyRange::from).collect()
 }
 
 /// Ranges as written in the command.

@@ -214,6 +214,17 @@ impl<D: Disk> History<D> {
         self.shared.stop_on_error(synced)
     }
 
+    /// The trim that drops all flushed memtables except the last; `None`: there is no such history.
+    pub(crate) fn widest_trim(&self) -> Option<Revision> {
+        self.shared.read(|kept| {
+            let mut later = kept.memtables.iter().skip(1);
+            let span = later
+                .find(|memtable| Some(memtable.number) == kept.ingested)?
+                .span();
+            Some(span.last.min(Revision(span.before.0 + 1)))
+        })
+    }
+
     /// The oldest readable revision.
     #[must_use]
     pub fn oldest_kept(&self) -> Revision {

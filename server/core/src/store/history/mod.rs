@@ -42,7 +42,7 @@
 //!
 //! # Out of scope
 //! Threads, clocks, and the decision how much to retain: the oldest readable revision is agreed through the
-//! log. A node retains less only if its disk has no space for the before-images of a flush ([`ImageWriter`]),
+//! log. A node retains less only if its disk has no space for a flush or its before-images ([`ImageWriter`]),
 //! or if a file is damaged ([`History::give_up`]).
 //!
 //! # Files

@@ -357,7 +357,7 @@ impl Observer {
         Ok(())
     }
 
-    /// Records a flush that had no space for its before-images. Its node has no history before `oldest_kept`
+    /// Records a flush that had no space for itself or its before-images. Its node has no history before `oldest_kept`
     /// any more.
     pub(crate) fn past_given_up(&mut self, oldest_kept: Revision) {
         self.past_given_up = self.past_given_up.max(oldest_kept.0);

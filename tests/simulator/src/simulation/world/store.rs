@@ -318,6 +318,13 @@ impl World {
         let lacks_space = matches!(input, Input::FlushLacksSpace { .. });
         let is_due = is_flush && process.is_some_and(|process| is_checked(process.flushes));
         self.was_disk_full |= lacks_space;
+        if let Input::FlushLacksSpace {
+            widest_trim: Some(oldest_kept),
+            ..
+        } = input
+        {
+            self.observer.past_given_up(oldest_kept);
+        }
         self.handle(id, input);
         if is_due {
             self.check_whole_state(id);

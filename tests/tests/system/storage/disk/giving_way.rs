@@ -42,6 +42,36 @@ fn history_gives_way() {
 }
 
 #[test]
+fn updates_that_keep_large_values_do_not_stop_the_node() {
+    let Some((cluster, disk)) = node_with_defaults() else {
+        return;
+    };
+    // Several fit at each moment then, but not all.
+    disk.grow();
+    // In base64 each key is `AAA` and a letter.
+    let letters = ('A'..='Z').zip(0..);
+    let value = incompressible(1 << 20);
+    let updates = Vec::from_iter(letters.map(|(letter, byte)| {
+        put(&cluster, &format!("\0\0{}", char::from(byte)), &value);
+        json!({"request_put": {"key": format!("AAA{letter}"), "ignore_value": true}})
+    }));
+    let (url, body) = (
+        cluster.url(0, "/v3/kv/txn"),
+        json!({"success": updates}).to_string(),
+    );
+    let send = || usize::from(post(&url, &body).status == 200);
+    let accepted: usize = std::thread::scope(|scope| {
+        let clients = [(); 64].map(|()| scope.spawn(send));
+        clients.map(|client| client.join().expect("answers")).iter().sum()
+    });
+    assert!(accepted > 0);
+    eventually("a put", || {
+        let reply = cluster.node(0).http().set("key", "value");
+        reply.is_ok_and(|reply| reply.status == 200)
+    });
+}
+
+#[test]
 fn stored_answers_give_way() {
     let Some((cluster, _disk)) = node_with_defaults() else {
         return;

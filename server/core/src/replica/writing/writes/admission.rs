@@ -61,7 +61,7 @@ const SLOW_FLUSH: &str = "writes arrive faster than this node's disk can store t
     proposed, retry later";
 
 fn memtable_bytes(write: &WaitingWrite) -> u64 {
-    write.command.encoded().len() as u64 + WRITE_OVERHEAD_BYTES
+    write.stored_bytes() + WRITE_OVERHEAD_BYTES
 }
 
 #[derive(Debug)]
@@ -164,7 +164,7 @@ impl Admission {
         let (mut weight, mut bytes, mut has_open) = (0, 0, false);
         for write in batch.iter() {
             self.window.hear(now, write.command.sender());
-            weight += weight_of(&write.command);
+            weight += weight_of(write);
             bytes += memtable_bytes(write);
             has_open |= is_open_ended(&write.command);
         }
@@ -193,7 +193,7 @@ impl Admission {
             taken.sort_unstable_by_key(|queued| queued.number);
         }
         batch.extend(taken.into_iter().map(|queued| queued.write));
-        self.selected = (batch.iter().map(|write| weight_of(&write.command)).sum(), true);
+        self.selected = (batch.iter().map(weight_of).sum(), true);
         // The batch can still be refused, and then no applied entry causes the next attempt.
         self.attempt_at = match self.is_slowed || !batch.is_empty() {
             true => Some(now.after(ATTEMPT_INTERVAL)),
@@ -228,7 +228,7 @@ impl Admission {
 
     /// Position of a queue in the order of admission: its share after its first write.
     fn rank(&self, owner: &Owner) -> Option<Reverse<u64>> {
-        let (cost_us, _) = self.window.cost(&self.queues.get(owner)?.front()?.write.command);
+        let (cost_us, _) = self.window.cost(&self.queues.get(owner)?.front()?.write);
         let share_us = self.shares.of(owner) + cost_us;
         planted!("largest_share_admitted_first" => let share_us = u64::MAX - share_us);
         Some(Reverse(share_us))
@@ -250,7 +250,7 @@ impl Admission {
             && let Some(Queued { write, .. }) = queue.front()
         {
             let is_open = is_open_ended(&write.command);
-            let (cost_us, weight) = self.window.cost(&write.command);
+            let (cost_us, weight) = self.window.cost(write);
             if write.ticket.deadline <= now || (is_open && (open_places == 0 || room.open_places == 0)) {
                 continue;
             }
@@ -321,9 +321,7 @@ impl Admission {
         }
         let mut expiry = Expiry::at(now);
         for (owner, queue) in &mut self.queues {
-            let costs = queue
-                .iter()
-                .map(|queued| self.window.cost(&queued.write.command).0);
+            let costs = queue.iter().map(|queued| self.window.cost(&queued.write).0);
             let is_large = self.shares.of(owner) + costs.sum::<u64>() > SMALL_SHARE_US
                 && !mutant("excess_writes_never_refused");
             expiry.scan_queue(queue, |queued| match is_large || now < queued.due {

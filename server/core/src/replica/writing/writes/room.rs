@@ -19,8 +19,11 @@ pub(super) fn refuse_without_space(
     batch: &mut Vec<WaitingWrite>,
     out: &mut Outbox,
 ) {
-    let encoded = |write: &WaitingWrite| write.command.encoded().len() as u64;
-    if !batch.is_empty() && !core.space.takes(now, batch.iter().map(encoded).sum()) {
+    if !batch.is_empty()
+        && !core
+            .space
+            .takes(now, batch.iter().map(WaitingWrite::stored_bytes).sum())
+    {
         let explanation = core.space.explanation();
         for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
             mark("put refused for want of space");

@@ -5,14 +5,16 @@
 //! among other listings. The empty parts are remembered (`store/reads/empty_ranges.rs`), which makes the later read
 //! short.
 //!
-//! On a tight disk it also counts the keys that a write would delete, and refuses a delete that does not fit.
+//! On a tight disk it also counts the keys that a write would delete, and refuses a delete that does not fit. On any disk it
+//! counts the values that updates keep, which take time and space like those of puts.
 //!
 //! Only the leader does this: a follower that applies late delays no writes.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, MAX_PAGE_BYTES, MAX_TXN_KEYS, Shape, key_after};
+use raftkv_protocol::{
+    ErrorCode, MAX_PAGE_BYTES, MAX_TXN_KEYS, MAX_TXN_RANGE_BYTES, Response, Shape, key_after,
+};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark};
 
@@ -24,23 +26,28 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::space::{LEAST_DELETED_BYTES, deleted_bytes};
 use crate::store::history::{Direction, KeyRange};
 use crate::store::{
-    Keep, Page, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource, PageWanted,
-    deleted_ranges_of, ranges_of,
+    Keep, PageAt, PageContent, PageJob, PageNumber, PageOutcome, PageSource, PageWanted, Rewritten, ranges_of,
 };
 
 /// Number of tombstones in the LSM store below which every range is short.
 const MANY_TOMBSTONES: u64 = 50_000;
 
+/// What the scan of a range counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Count {
+    Nothing,
+    DeletedKeys,
+    KeptValue,
+}
+
 /// A write whose ranges are being scanned.
 #[derive(Debug)]
 struct Survey {
     write: WaitingWrite,
-    /// Rest of the range that is being scanned.
-    range: KeyRange,
-    /// Ranges that are scanned next.
-    others: Vec<KeyRange>,
-    /// Size of the keys so far, if the ranges are those that the write deletes.
-    deleted_bytes: Option<u64>,
+    /// The ranges that remain. The last one is being scanned.
+    ranges: Vec<(KeyRange, Count)>,
+    /// Size of the deleted keys so far.
+    deleted_bytes: u64,
 }
 
 /// Writes whose ranges are being scanned.
@@ -91,72 +98,70 @@ impl Writes {
         if batch.is_empty() {
             return;
         }
-        if core.space.most_deleted_bytes().is_some() {
-            let deleted = |write: &WaitingWrite| deleted_ranges_of(write.command.encoded());
-            for write in batch.extract_if(.., |write| !write.is_surveyed && !deleted(write).is_empty()) {
-                let others = deleted(&write);
-                self.survey_next(core, write, (others, Some(0)), out);
-            }
-        }
-        if core.store.is_within_entry() || !self.surveys.may_be_long() {
-            return;
-        }
-        let is_wanted = |write: &mut WaitingWrite| !write.is_surveyed && depends_on_ranges(write);
-        let surveyed: Vec<WaitingWrite> = batch.extract_if(.., is_wanted).collect();
-        for write in surveyed {
-            let others = ranges_of(write.command.encoded());
-            self.survey_next(core, write, (others, None), out);
+        let is_tight = core.space.most_deleted_bytes().is_some();
+        self.survey_each(core, batch, |write| counted_ranges(write, is_tight), out);
+        if !core.store.is_within_entry() && self.surveys.may_be_long() {
+            self.survey_each(core, batch, needed_ranges, out);
         }
     }
 
-    fn survey_next(
+    fn survey_each(
         &mut self,
         core: &mut Core,
-        mut write: WaitingWrite,
-        (mut others, deleted_bytes): (Vec<KeyRange>, Option<u64>),
+        batch: &mut Vec<WaitingWrite>,
+        ranges_of: impl Fn(&WaitingWrite) -> Vec<(KeyRange, Count)>,
         out: &mut Outbox,
     ) {
-        match others.pop() {
-            Some(range) => self.scan(
-                core,
-                Survey {
-                    write,
-                    range,
-                    others,
-                    deleted_bytes,
-                },
-                out,
-            ),
-            None => {
-                core.space.note_delete(deleted_bytes.unwrap_or(0));
-                write.is_surveyed = true;
-                self.push(write);
-            }
+        for mut write in batch.extract_if(.., |write| !write.is_surveyed && !ranges_of(write).is_empty()) {
+            write.kept_bytes = 0;
+            let survey = Survey {
+                ranges: ranges_of(&write),
+                write,
+                deleted_bytes: 0,
+            };
+            self.scan(core, survey, out);
         }
     }
 
-    fn scan(&mut self, core: &mut Core, survey: Survey, out: &mut Outbox) {
+    fn end_survey(&mut self, core: &mut Core, mut survey: Survey) {
+        core.space.note_delete(survey.deleted_bytes);
+        survey.write.is_surveyed = true;
+        self.push(survey.write);
+    }
+
+    /// Reads the next page of a survey, or ends it.
+    fn scan(&mut self, core: &mut Core, mut survey: Survey, out: &mut Outbox) {
+        let Some((range, count)) = survey.ranges.last().cloned() else {
+            return self.end_survey(core, survey);
+        };
         if core.store.is_within_entry() {
-            if survey.deleted_bytes.is_some() {
+            let left = |kind| survey.ranges.iter().filter(|(_, count)| *count == kind).count();
+            if left(Count::DeletedKeys) > 0 {
                 let message =
                     "the disk is tight, and another large change is under way; nothing was proposed, retry";
                 return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
             }
-            // The store cannot be read now, so the entry will read its ranges itself.
-            return self.survey_next(core, survey.write, (Vec::new(), None), out);
+            // The store cannot be read now, so the entry will read its ranges itself, and its values count as the largest.
+            let most_bytes = left(Count::KeptValue) * core.config.limits.value_bytes;
+            survey.write.kept_bytes += most_bytes.min(MAX_TXN_RANGE_BYTES) as u64;
+            return self.end_survey(core, survey);
         }
+        let (shape, max_bytes) = match count {
+            Count::Nothing => (Shape::CountOnly, u32::MAX),
+            Count::DeletedKeys | Count::KeptValue => (Shape::KeysOnly, MAX_PAGE_BYTES),
+        };
         mark("ranges of a write surveyed");
         let page = core.next_page();
         let job = PageJob {
             page,
             source: PageSource::Memory(Box::new(core.store.pin())),
             wanted: PageContent::Records(PageWanted {
-                range: survey.range.clone(),
+                range,
                 direction: Direction::Ascending,
-                shape: survey.deleted_bytes.map_or(Shape::CountOnly, |_| Shape::KeysOnly),
+                shape,
                 // With more keys, the read of the entry is long whether or not it meets tombstones.
                 max_keys: MAX_TXN_KEYS as u32,
-                max_bytes: survey.deleted_bytes.map_or(u32::MAX, |_| MAX_PAGE_BYTES),
+                max_bytes,
                 at: PageAt::Held,
             }),
             keep: Keep::Nothing,
@@ -184,37 +189,62 @@ impl Writes {
                 "timed out while scanning the long ranges of the write; nothing was proposed, retry";
             return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
         }
-        if let (PageOutcome::Read(page), Some(bytes)) = (&outcome, &mut survey.deleted_bytes) {
-            *bytes += deleted_bytes((page.count, page.kvs.iter().map(|kv| kv.key.len() as u64).sum()));
-            let space = core.space.after_memtable(core.store.memtables_bytes().1);
-            if let Some(most) = space.most_deleted_bytes().filter(|most| *bytes > *most) {
-                // Clients halve a delete that is too large, and would use up the rest.
-                let (code, cure) = match most > LEAST_DELETED_BYTES {
-                    true => (ErrorCode::TooLarge, "Free disk space, or delete narrower ranges"),
-                    false => (ErrorCode::NoSpace, "Free disk space"),
-                };
-                return out.answer(
-                    survey.write.ticket,
-                    core.refusal(code, &format!("{NO_ROOM_TO_DELETE}. {cure}")),
-                );
-            }
+        if matches!(outcome, PageOutcome::Overtaken) {
+            return self.scan(core, survey, out);
         }
-        match outcome {
-            PageOutcome::Read(Page {
-                count,
-                last: Some(last),
-                ..
-            }) if count < MAX_TXN_KEYS as u64 || survey.deleted_bytes.is_some() => {
-                survey.range.from = key_after(&last);
-                self.scan(core, survey, out);
+        let (mut range, count) = survey.ranges.pop().expect("the range of the page");
+        // After any other error the range is skipped: the entry will read it itself.
+        let PageOutcome::Read(page) = outcome else {
+            return self.scan(core, survey, out);
+        };
+        let goes_on = match count {
+            Count::Nothing => page.count < MAX_TXN_KEYS as u64,
+            Count::KeptValue => {
+                survey.write.kept_bytes += page.value_lengths.iter().copied().map(u64::from).sum::<u64>();
+                false
             }
-            // After any error the scan is skipped: the entry will read its ranges itself.
-            _ => self.survey_next(core, survey.write, (survey.others, survey.deleted_bytes), out),
+            Count::DeletedKeys => {
+                let key_bytes = page.kvs.iter().map(|kv| kv.key.len() as u64).sum();
+                survey.deleted_bytes += deleted_bytes((page.count, key_bytes));
+                if let Some(refusal) = refusal_of_delete(core, survey.deleted_bytes) {
+                    return out.answer(survey.write.ticket, refusal);
+                }
+                true
+            }
+        };
+        if let Some(last) = page.last.filter(|_| goes_on) {
+            range.from = key_after(&last);
+            survey.ranges.push((range, count));
         }
+        self.scan(core, survey, out);
     }
 }
 
-fn depends_on_ranges(write: &WaitingWrite) -> bool {
-    let command: &Bytes = write.command.encoded();
-    !ranges_of(command).is_empty()
+/// The refusal of a delete of this size, if the disk has no room for it.
+fn refusal_of_delete(core: &Core, bytes: u64) -> Option<Response> {
+    let space = core.space.after_memtable(core.store.memtables_bytes().1);
+    let most = space.most_deleted_bytes().filter(|most| bytes > *most)?;
+    // Clients halve a delete that is too large, and would use up the rest.
+    let (code, cure) = match most > LEAST_DELETED_BYTES {
+        true => (ErrorCode::TooLarge, "Free disk space, or delete narrower ranges"),
+        false => (ErrorCode::NoSpace, "Free disk space"),
+    };
+    Some(core.refusal(code, &format!("{NO_ROOM_TO_DELETE}. {cure}")))
+}
+
+/// The ranges that decide how much space a write takes. Any delete fits on a disk that is not tight.
+fn counted_ranges(write: &WaitingWrite, is_tight: bool) -> Vec<(KeyRange, Count)> {
+    let Rewritten { deleted, kept } = Rewritten::by(write.command.encoded());
+    let deleted = deleted
+        .into_iter()
+        .filter(|_| is_tight)
+        .map(|range| (range, Count::DeletedKeys));
+    let kept = kept.into_iter().map(|range| (range, Count::KeptValue));
+    deleted.chain(kept).collect()
+}
+
+/// The ranges that a write depends on.
+fn needed_ranges(write: &WaitingWrite) -> Vec<(KeyRange, Count)> {
+    let ranges = ranges_of(write.command.encoded()).into_iter();
+    ranges.map(|range| (range, Count::Nothing)).collect()
 }

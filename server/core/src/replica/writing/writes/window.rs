@@ -12,6 +12,8 @@ use raftkv_protocol::{CheckedCommand, Lane, Sender};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{Index, Time};
 
+use super::WaitingWrite;
+
 /// Work allowed in the log while one client writes, and while several do, in microseconds.
 pub(super) const LONE_US: u64 = 150_000;
 pub(super) const SHARED_US: u64 = 40_000;
@@ -52,8 +54,8 @@ pub(super) fn owner_of(command: &CheckedCommand) -> Owner {
     (command.sender(), command.effort().lane)
 }
 
-pub(super) fn weight_of(command: &CheckedCommand) -> u64 {
-    command.encoded().len() as u64 + u64::from(command.effort().steps) * STEP_WEIGHT
+pub(super) fn weight_of(write: &WaitingWrite) -> u64 {
+    write.stored_bytes() + u64::from(write.command.effort().steps) * STEP_WEIGHT
 }
 
 pub(super) fn is_open_ended(command: &CheckedCommand) -> bool {
@@ -164,8 +166,8 @@ impl Window {
     }
 
     /// The estimated time of a write in microseconds, and the room that it takes.
-    pub(super) fn cost(&self, command: &CheckedCommand) -> (u64, u64) {
-        let weight = weight_of(command);
+    pub(super) fn cost(&self, write: &WaitingWrite) -> (u64, u64) {
+        let (weight, command) = (weight_of(write), &write.command);
         let open_us = match is_open_ended(command) {
             true => self.estimate_us(&owner_of(command)),
             false => 0,
