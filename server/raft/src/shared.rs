@@ -55,8 +55,8 @@ pub(crate) struct Shared {
     pub(crate) patience: Patience,
     /// Whether this process has neither voted nor heard a leader yet.
     pub(crate) is_starting: bool,
-    /// Terms that a campaign leaves out until then (R109).
-    pub(crate) skipped_terms: u64,
+    /// A campaign leaves out the terms below this one (R109).
+    pub(crate) least_campaign_term: Term,
     /// Whether a leader has shown that this node has lost acknowledged entries (R99).
     pub(crate) is_behind: bool,
     /// Whether it halts like that because a leader lacks a committed entry, or has a rival in its term.
@@ -108,7 +108,7 @@ impl Shared {
             election_deadline: Time(0),
             timer_started: Time(0),
             is_starting: true,
-            skipped_terms: 0,
+            least_campaign_term: Term(0),
             is_behind: false,
             has_other_history: false,
             leader_contact: None,

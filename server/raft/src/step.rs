@@ -65,11 +65,11 @@ impl Raft {
         self.shared.has_other_history
     }
 
-    /// Lets a campaign leave out this many terms, if this process has neither voted nor heard a leader. A majority that
-    /// starts from older copies has forgotten its later terms, and must not use one of them again (R109).
+    /// Lets campaigns leave out the terms below `term`. A node that starts from an older copy has forgotten its later
+    /// terms, and no election may use one of them again (R109).
     #[doc(hidden)]
-    pub fn skip_terms_at_start(&mut self, count: u64) {
-        self.shared.skipped_terms = count;
+    pub fn set_least_campaign_term(&mut self, term: Term) {
+        self.shared.least_campaign_term = term;
     }
 
     /// The first entry that this node has appended as the present leader.

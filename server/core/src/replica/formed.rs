@@ -446,6 +446,12 @@ impl Formed {
             mark("consensus message dropped by a node that takes no part");
             return;
         }
+        // Older copies of removed members can elect one of them (R109).
+        let committed = || self.core.members.as_of(self.core.raft.commit());
+        let is_usurper = message.term > self.core.raft.term().0 && committed().was_removed(message.from);
+        if is_usurper && !mutant("removed_member_raises_the_term") {
+            return;
+        }
         if self.integrity.step(&mut self.core, &message, out)
             || self.sendings.step(&mut self.core, now, &message, out)
             || self.step_receiving(now, &message, out)

@@ -16,8 +16,20 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a majority of older copies writes other entries with the terms and indices of the lost ones (R109)",
     ),
     (
+        "hash_of_another_history_compared",
+        "a node with lost writes is reported as one whose state is wrong (R109)",
+    ),
+    (
+        "removed_member_raises_the_term",
+        "older copies of removed members stop the present ones (R109)",
+    ),
+    (
         "kept_values_take_no_space",
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
+    ),
+    (
+        "start_of_another_member_ignored",
+        "a node that an older copy elects uses a term that the copy has forgotten (R109)",
     ),
     (
         "founded_beside_damaged_files",
@@ -128,6 +140,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower without room for a merge stores deletes until its disk is full (R104)",
     ),
     (
+        "history_blocks_a_flush",
+        "a flush waits for ever, while the disk is full of history (R130)",
+    ),
+    (
         "full_disk_ends_a_flush",
         "a flush that finds the disk full stops the node (R37)",
     ),
@@ -142,10 +158,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "stuck_leader_stays",
         "a leader whose worker hangs keeps leading, unless the log is affected",
-    ),
-    (
-        "history_blocks_a_flush",
-        "a flush waits for ever, while the disk is full of history (R130)",
     ),
     (
         "force_ignored",

@@ -4,7 +4,7 @@ use super::leader::Leader;
 use super::{Next, Votes};
 use crate::shared::Shared;
 use crate::simulation::planted;
-use crate::{Campaign, Configuration, Message, NodeId, Term, Time, Transition, Verdict};
+use crate::{Campaign, Configuration, Message, NodeId, Time, Transition, Verdict};
 
 #[derive(Debug)]
 pub(crate) struct Candidate {
@@ -15,12 +15,7 @@ impl Candidate {
     /// Enters a new term and votes for itself. The requests leave only when that vote is durable, and only
     /// then does it count (R1).
     pub(crate) fn campaign(shared: &mut Shared, now: Time, campaign: Campaign) -> Candidate {
-        let skipped = if shared.is_starting {
-            shared.skipped_terms
-        } else {
-            0
-        };
-        let term = Term(shared.term().next().0.saturating_add(skipped));
+        let term = shared.term().next().max(shared.least_campaign_term);
         shared.enter_term(term);
         shared.cast_vote(shared.id);
         shared.restart_election_timer(now);

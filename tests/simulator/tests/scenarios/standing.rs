@@ -6,6 +6,7 @@ use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
 use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, NodeId, Request, Revision};
 
 use super::cluster::{Cluster, Moves, address, code, command, config, found, get, name, put, put_with_ttl};
+use super::members::remove;
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
@@ -225,45 +226,139 @@ fn r109_the_node_with_lost_writes_stops_and_the_cluster_names_it() {
     );
 }
 
-/// Both histories begin with one election from the same logs.
-#[test]
-fn r109_older_copies_use_no_term_of_the_lost_writes() {
-    let start = |cluster: &mut Cluster, machines: &[usize]| {
-        for machine in machines {
-            cluster.start(*machine);
-            cluster.tell(*machine, Input::WallClock { origin_us: 1 << 50 });
-        }
-    };
-    for new_writes in [1, 40] {
-        let mut cluster = site(3, 2, 4);
-        (0..3).for_each(|machine| cluster.tell(machine, Input::WallClock { origin_us: 1 << 50 }));
-        write(&mut cluster, 0, "common");
-        cluster.run_for(WHILE);
-        (0..3).for_each(|machine| cluster.kill(machine));
-        [1, 2]
-            .into_iter()
-            .for_each(|machine| cluster.copy_directory(machine, machine + 2));
+fn set_clock(cluster: &mut Cluster, machine: usize) {
+    cluster.tell(machine, Input::WallClock { origin_us: 1 << 50 });
+}
+
+/// Starts these machines with the time of day.
+fn start_with_clocks(cluster: &mut Cluster, machines: &[usize]) {
+    for machine in machines {
+        cluster.start(*machine);
+        set_clock(cluster, *machine);
+    }
+}
+
+/// Starts a node with lost writes beside the cluster of `other`, which has written `new0`.
+#[track_caller]
+fn assert_stops_at_its_return(cluster: &mut Cluster, machine: usize, other: usize) {
+    start_with_clocks(cluster, &[machine]);
+    let read = cluster.call(machine, get("new0", Consistency::Linearizable));
+    assert!(read.outcome.is_err(), "{read:?}");
+    cluster.run_for(Duration::from_secs(3));
+    let problem = problem(cluster, machine);
+    assert!(problem.contains("may have their only copy"), "{problem}");
+    assert_eq!(
+        cluster.node(other).warnings(cluster.now)[0].kind,
+        WarningKind::LostWrites
+    );
+    assert!(has(cluster, other, "new0"));
+}
+
+/// Three nodes restart that often and write. Then the last two start from copies of the time before, and the first is down.
+fn with_older_majority(restarts: usize, start: fn(&mut Cluster, &[usize])) -> Cluster {
+    let mut cluster = site(3, 2, 4);
+    write(&mut cluster, 0, "common");
+    cluster.run_for(WHILE);
+    let kill_all = |cluster: &mut Cluster| (0..3).for_each(|machine| cluster.kill(machine));
+    kill_all(&mut cluster);
+    (1..3).for_each(|machine| cluster.copy_directory(machine, machine + 2));
+    cluster.run_for(WHILE);
+    for later in (0..restarts).rev() {
         start(&mut cluster, &[0, 1, 2]);
         wait_for(&mut cluster, 0..3);
-        (0..20).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
-        cluster.run_for(Duration::from_secs(2));
-        (0..3).for_each(|machine| cluster.kill(machine));
-        [1, 2]
-            .into_iter()
-            .for_each(|machine| cluster.copy_directory(machine + 2, machine));
-        start(&mut cluster, &[1, 2]);
-        wait_for(&mut cluster, [1, 2]);
-        (0..new_writes).for_each(|number| write(&mut cluster, 1, &format!("new{number}")));
-        start(&mut cluster, &[0]);
-        let read = cluster.call(0, get("new0", Consistency::Linearizable));
-        assert!(read.outcome.is_err(), "{read:?}");
-        cluster.run_for(Duration::from_secs(3));
-        assert!(problem(&cluster, 0).contains("may have their only copy"));
-        assert_eq!(
-            cluster.node(1).warnings(cluster.now)[0].kind,
-            WarningKind::LostWrites
-        );
+        if later == 0 {
+            (0..20).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
+            cluster.run_for(Duration::from_secs(2));
+        }
+        kill_all(&mut cluster);
     }
+    (1..3).for_each(|machine| cluster.copy_directory(machine + 2, machine));
+    start(&mut cluster, &[1, 2]);
+    wait_for(&mut cluster, [1, 2]);
+    cluster
+}
+
+#[test]
+fn r109_older_copies_use_no_term_of_the_lost_writes() {
+    for (restarts, new_writes) in [(1, 1), (1, 40), (3, 1)] {
+        let mut cluster = with_older_majority(restarts, start_with_clocks);
+        (0..new_writes).for_each(|number| write(&mut cluster, 1, &format!("new{number}")));
+        assert_stops_at_its_return(&mut cluster, 0, 1);
+    }
+}
+
+#[test]
+fn r109_a_node_that_an_older_copy_elects_uses_no_term_of_the_lost_writes() {
+    let mut cluster = site(3, 1, 4);
+    (0..3).for_each(|machine| set_clock(&mut cluster, machine));
+    cluster.copy_directory(1, 3);
+    write(&mut cluster, 0, "common");
+    cluster.run_for(WHILE);
+    cluster.isolate(2);
+    (0..2).for_each(|machine| cluster.kill(machine));
+    start_with_clocks(&mut cluster, &[0, 1]);
+    wait_for(&mut cluster, 0..2);
+    (0..5).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
+    cluster.run_for(Duration::from_secs(2));
+    (0..2).for_each(|machine| cluster.kill(machine));
+    cluster.copy_directory(3, 1);
+    cluster.rejoin(2);
+    start_with_clocks(&mut cluster, &[1]);
+    wait_for(&mut cluster, 1..3);
+    assert_eq!(cluster.leader(), Some(2));
+    write(&mut cluster, 2, "new0");
+    assert_stops_at_its_return(&mut cluster, 0, 2);
+}
+
+#[test]
+fn r109_older_copies_of_removed_members_stop_no_present_one() {
+    let mut cluster = site(3, 2, 4);
+    (0..2).for_each(|machine| cluster.copy_directory(machine, machine + 3));
+    for machine in 0..2 {
+        cluster.call(2, remove(name(machine + 1))).outcome.unwrap();
+        cluster.run_for(WHILE);
+        cluster.kill(machine);
+        cluster.copy_directory(machine + 3, machine);
+    }
+    write(&mut cluster, 2, "k");
+    cluster.run_for(WHILE);
+    cluster.isolate(2);
+    start_with_clocks(&mut cluster, &[0, 1]);
+    wait_for(&mut cluster, 0..2);
+    cluster.rejoin(2);
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 2, "k"));
+    assert!(cluster.node(2).status(cluster.now).term < 10);
+}
+
+#[test]
+fn r109_the_term_jumps_only_in_an_election_that_follows_a_start() {
+    let mut cluster = site(3, 0, 4);
+    (0..3).for_each(|machine| set_clock(&mut cluster, machine));
+    let follower = cluster.follower();
+    cluster.kill(follower);
+    start_with_clocks(&mut cluster, &[follower]);
+    cluster.run_for(WHILE);
+    cluster.kill(cluster.leader().unwrap());
+    write(&mut cluster, follower, "k");
+    assert!(cluster.node(follower).status(cluster.now).term < 10);
+}
+
+/// Without the time of day the lost history has the higher term, so the majority stops.
+#[test]
+fn r112_the_advice_names_both_histories_and_empties_no_node() {
+    let start = |cluster: &mut Cluster, machines: &[usize]| {
+        machines.iter().for_each(|machine| cluster.start(*machine));
+    };
+    let mut cluster = with_older_majority(3, start);
+    write(&mut cluster, 1, "new");
+    cluster.run_for(Duration::from_secs(2));
+    cluster.start(0);
+    cluster.run_for(WHILE);
+    let advice = problem(&cluster, 0);
+    assert!(advice.contains("data directories of node1 (entry"), "{advice}");
+    assert!(advice.contains(") and node3 (entry"), "{advice}");
+    assert!(problem(&cluster, 1).contains("If it does not, empty no node"));
 }
 
 /// Loses all of three nodes, and recovers the first alone.

@@ -415,3 +415,14 @@ fn random_moves_replacements_and_recoveries_lose_no_write() {
         site.assert_all_keys();
     }
 }
+
+/// It may be a copy from the time before its cluster grew.
+#[test]
+fn a_single_node_uses_no_earlier_term_after_a_restart() {
+    let mut cluster = crate::start_nodes_with(1, &[]);
+    let seconds = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs();
+    cluster.kill9_all();
+    cluster.start_all();
+    cluster.wait_until_ready();
+    assert!(cluster.node(0).http().status().expect("a status").term >= 10 * seconds);
+}

@@ -34,8 +34,8 @@ const WALL_TOLERANCE: Duration = Duration::from_millis(100);
 /// Time within which a new leader records its wall-clock time, if that is necessary.
 const RECORD_WITHIN: Duration = Duration::from_secs(5);
 
-/// Time since the last entry for which the first campaign after a start leaves out one term. Elections are rarer.
-const SKIPPED_TERM_US: u64 = 100_000;
+/// After a start, the term is at least the time since 1970 in this unit. Elections are rarer.
+const TERM_US: u64 = 100_000;
 
 /// Minimum interval between ticks for deadlines that have passed.
 const DUE_TICK_INTERVAL: Duration = Duration::from_millis(20);
@@ -390,19 +390,17 @@ impl Core {
         }
     }
 
-    /// Makes the first term after a start later than all that the cluster can have used since the last entry here (R109).
-    /// Otherwise older copies would write other entries with the ids of the lost ones, and no node could see the conflict.
+    /// Makes the first term after the start of a member later than all that the cluster has used (R109). That member may be an
+    /// older copy. The new leader would then write other entries with the ids of lost ones, and no node could see the conflict.
     pub(crate) fn skip_forgotten_terms(&mut self, now: Time) {
-        if self.raft.leader().is_none()
-            && self.members.current().members.len() > 1
-            && let Some(newest) = self.store.wall_clock().newest()
-            && let Some(now_us) = self.clock.own_wall_us(now)
-        {
-            let last_us = newest.wall_at(self.clock.seen_us());
-            let count = now_us.saturating_sub(last_us) / SKIPPED_TERM_US;
-            planted!("forgotten_terms_used_again" => let count = 0);
-            self.raft.skip_terms_at_start(count);
-        }
+        let contact = self.raft.leader_contact(now);
+        let start = &mut self.presences.start_without_leader;
+        start.take_if(|start| contact.is_some_and(|ago| ago < now.since(*start)));
+        let may_have_forgotten = start.is_some() && self.raft.last().index > Index::FIRST;
+        planted!("forgotten_terms_used_again" => let may_have_forgotten = false);
+        let now_us = self.clock.own_wall_us(now).filter(|_| may_have_forgotten);
+        self.raft
+            .set_least_campaign_term(Term(now_us.unwrap_or(0) / TERM_US));
     }
 
     /// The log time of `ago_us` ago. If the wall-clock time was never recorded, time without a leader does

@@ -66,6 +66,8 @@ pub(crate) struct Presences {
     /// Whether requests wait until a restored cluster has a second voter.
     pub(crate) awaits_second_voter: bool,
     pub(crate) next_telling: Time,
+    /// The last start of this process or of another member's, until a leader is heard after it.
+    pub(crate) start_without_leader: Option<Time>,
     /// The members that have spoken since this process started. So they have had a log.
     pub(crate) seen: BTreeMap<NodeId, Seen>,
     /// Indirectly learned addresses of identities that no local configuration lists yet.
@@ -82,6 +84,7 @@ impl Presences {
             part: if asks { Part::Asks } else { Part::Takes },
             awaits_second_voter: false,
             next_telling: now,
+            start_without_leader: Some(now),
             seen: BTreeMap::new(),
             learned_addresses: BTreeMap::new(),
         }

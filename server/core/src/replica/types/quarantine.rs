@@ -85,7 +85,8 @@ impl Quarantine {
         };
         format!(
             "{differs}; the node has stopped serving, and a restart does not change that. Keep its data \
-             directory: it shows a bug, or has writes that the others have lost. Then replace the node (kvctl member replace NAME) with an empty one"
+             directory: it shows a bug, or has writes that the others have lost. If the cluster serves without it, \
+             replace the node (kvctl member replace NAME) with an empty one"
         )
     }
 }

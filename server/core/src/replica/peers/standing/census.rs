@@ -26,13 +26,13 @@ pub(crate) struct Census<'a> {
     /// Number of the running members with files of this cluster.
     sources: usize,
     fullest: Option<Holder<'a>>,
+    /// The same among those that have committed entries which a leader lacks (R109). Neither history contains the other.
+    other_history: Option<Holder<'a>>,
 }
 
 /// The files of a running node, ordered by their worth for a recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Holder<'a> {
-    /// Whether it has committed entries that the others have lost, whatever their terms are (R109).
-    has_lost_writes: bool,
     /// Term and index of the last readable entry.
     last: (u64, u64),
     is_intact: bool,
@@ -74,14 +74,16 @@ impl<'a> Census<'a> {
                 ),
             };
             let source = last.map(|last| Holder {
-                has_lost_writes: account
-                    .is_some_and(|account| account.condition == Condition::Stopped(StopCause::OtherHistory)),
                 last,
                 is_intact,
                 name,
             });
             planted!("damaged_files_count_as_empty" => let source = source.filter(|_| is_intact));
-            census.fullest = census.fullest.max(source);
+            let best = match account.map(|account| account.condition) {
+                Some(Condition::Stopped(StopCause::OtherHistory)) => &mut census.other_history,
+                _ => &mut census.fullest,
+            };
+            *best = source.max(*best);
             census.sources += usize::from(source.is_some());
             if !outgoing.map_or(member.voter, |voters| voters.contains(&member.identity)) {
                 continue;
@@ -116,8 +118,26 @@ impl<'a> Census<'a> {
     }
 
     fn recovery(&self) -> String {
-        match self.fullest {
-            Some(Holder { last: (_, index), is_intact, name, .. }) => format!(
+        if let (Some(one), Some(other)) = (self.fullest, self.other_history) {
+            let [one, other] = [one, other].map(
+                |Holder {
+                     last: (_, index),
+                     is_intact,
+                     name,
+                 }| {
+                    format!(
+                        "{name} (entry {index}{})",
+                        if is_intact { "" } else { ", with --salvage" }
+                    )
+                },
+            );
+            return format!(
+                "run `server recover --new-cluster` on copies of the data directories of {one} and {other}, compare their keys, \
+                 and continue with one: each history can have writes that the other lacks, so keep all directories"
+            );
+        }
+        match self.fullest.or(self.other_history) {
+            Some(Holder { last: (_, index), is_intact, name }) => format!(
                 "run `server recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
                  (entry {index}), and keep the other directories{}",
                 if is_intact { "" } else { " --salvage" },

@@ -6,6 +6,7 @@ mod requests;
 mod scrub;
 
 use raftkv_protocol::{RaftBody, RaftMessage};
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, EntryId, Time};
 
 use crate::replica::shared::core::Core;
@@ -68,7 +69,10 @@ impl Integrity {
             RaftBody::RecordsHash { index, hash } => (Compared::Records, index, hash),
             _ => return false,
         };
-        if let Some(at) = raft::Index::new(index) {
+        // Without an entry of the sender's term, the committed ones can be of another history. Raft proves that (R109).
+        let is_unproven = core.raft.last().term.0 != message.term && index <= core.raft.commit().get();
+        planted!("hash_of_another_history_compared" => let is_unproven = false);
+        if let Some(at) = raft::Index::new(index).filter(|_| !is_unproven) {
             self.state_received(core, from, divergence::StateHash { of, at, hash }, out);
         }
         true

@@ -309,6 +309,11 @@ impl Peers {
         let before = core.presences.seen.insert(presence.identity, seen);
         if before.and_then(|before| before.incarnation) != Some(presence.incarnation) {
             core.clock.member_updated(now);
+            if !mutant("start_of_another_member_ignored") {
+                core.presences.start_without_leader = Some(now);
+                // Its vote can arrive before the next poll.
+                core.skip_forgotten_terms(now);
+            }
         }
         let ours = lease_drift_ppm(core.config.raft.leader_leases);
         if ours != presence.lease_drift_ppm {

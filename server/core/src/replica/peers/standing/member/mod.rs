@@ -291,7 +291,8 @@ impl Core {
                 "the leader lacks entries that this node has committed, up to entry {}, so the cluster has lost acknowledged \
                  writes, as after a start from an older copy. This node may have their only copy, and keeps its files. To \
                  read them, run `server recover --new-cluster` on a copy of its data directory, and start that at another \
-                 address. Then move the directory away, and start this node empty",
+                 address. If the cluster serves without this node, then move the directory away, and start this node empty. If it \
+                 does not, empty no node: recover a copy of each history, compare their keys, and continue with one",
                 self.raft.commit()
             );
             self.stop(StopCause::OtherHistory, explanation, out);
