@@ -307,13 +307,14 @@ impl Peers {
             .copy_heard
             .take_if(|(copy, _)| copy.address == seen.address);
         let before = core.presences.seen.insert(presence.identity, seen);
-        if before.and_then(|before| before.incarnation) != Some(presence.incarnation) {
+        let has_started = before.and_then(|before| before.incarnation) != Some(presence.incarnation);
+        if has_started {
             core.clock.member_updated(now);
-            if !mutant("start_of_another_member_ignored") {
-                core.presences.start_without_leader = Some(now);
-                // Its vote can arrive before the next poll.
-                core.skip_forgotten_terms(now);
-            }
+        }
+        if has_started && !mutant("start_of_another_member_ignored") {
+            core.presences.start_without_leader = Some(now);
+            // Its vote can arrive before the next poll.
+            core.skip_forgotten_terms(now);
         }
         let ours = lease_drift_ppm(core.config.raft.leader_leases);
         if ours != presence.lease_drift_ppm {
