@@ -156,9 +156,9 @@ struct Postponed {
 /// The space for puts, in bytes of their commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoomForPuts {
-    /// What fits at present.
+    /// Size of the puts that fit at present.
     pub(crate) free_bytes: u64,
-    /// What may fit in addition, once the space of recent writes has returned.
+    /// Additional size that may fit once the space of recent writes has returned.
     pub(crate) returning_bytes: u64,
 }
 

@@ -32,7 +32,7 @@ use crate::store::{
 /// Number of tombstones in the LSM store below which every range is short.
 const MANY_TOMBSTONES: u64 = 50_000;
 
-/// What the scan of a range counts.
+/// The quantity that the scan of a range counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Count {
     Nothing,
