@@ -28,6 +28,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
     ),
     (
+        "verdict_of_an_outdated_member_followed",
+        "a process that has missed a move stops its serving cluster (R111)",
+    ),
+    (
+        "rejoin_with_any_cluster",
+        "an empty member of a successor joins the predecessor, and both clusters serve (R110)",
+    ),
+    (
+        "term_jumps_beside_older_releases",
+        "idle older copies outrank a node of an older release that has the last writes (R109)",
+    ),
+    (
         "start_of_another_member_ignored",
         "a node that an older copy elects uses a term that the copy has forgotten (R109)",
     ),

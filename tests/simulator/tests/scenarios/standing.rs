@@ -311,6 +311,21 @@ fn r109_a_node_that_an_older_copy_elects_uses_no_term_of_the_lost_writes() {
 }
 
 #[test]
+fn r109_no_term_jumps_while_a_member_can_run_an_older_release() {
+    let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), 4);
+    cluster.set_old_builds(&[0]);
+    (0..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..3);
+    write(&mut cluster, 0, "common");
+    let term = |cluster: &Cluster| cluster.node(1).raft().unwrap().term();
+    let before = term(&cluster);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    start_with_clocks(&mut cluster, &[1, 2]);
+    wait_for(&mut cluster, 1..3);
+    assert_eq!(term(&cluster), before.next());
+}
+
+#[test]
 fn r109_older_copies_of_removed_members_stop_no_present_one() {
     let mut cluster = site(3, 2, 4);
     (0..2).for_each(|machine| cluster.copy_directory(machine, machine + 3));
@@ -400,7 +415,7 @@ fn r110_a_successor_without_a_write_gives_way_to_a_live_majority() {
     let mut cluster = recovered(6, &[]);
     (1..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(WHILE);
-    assert!(has_stopped(&cluster, 0));
+    assert!(has_stopped(&cluster, 0) && problem(&cluster, 0).contains("may have inherited"));
     write(&mut cluster, 1, "old");
 }
 
@@ -457,21 +472,67 @@ fn r110_a_drill_at_another_address_stops_nothing() {
     assert!((0..3).all(|machine| is_ready(&cluster, machine)));
 }
 
+/// Makes these machines node1 to node3 of one list of peers.
+fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
+    let places = [0, 1, 2].map(|place| (name(place + 1), address(machines[place] + 1)));
+    for (machine, (own, _)) in machines.into_iter().zip(&places) {
+        let mut flags = cluster.settings(machine).clone();
+        (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
+        cluster.reconfigure(machine, flags);
+    }
+}
+
+#[test]
+fn r110_an_empty_member_of_a_successor_does_not_join_the_predecessor() {
+    let mut cluster = site(3, 2, 18);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    give_names(&mut cluster, [0, 3, 4]);
+    cluster.restore_from(0, None, &former);
+    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 3, 4]);
+    write(&mut cluster, 0, "new");
+    cluster.run_for(WHILE);
+    cluster.wipe(0);
+    // Only the predecessor has a majority at first, and its answers arrive last.
+    cluster.set_delays(|from, to| Duration::from_millis(if [from, to].contains(&1) { 10 } else { 1 }));
+    cluster.kill(4);
+    (1..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 1..3);
+    for machine in [0, 4] {
+        cluster.start(machine);
+        cluster.run_for(WHILE);
+    }
+    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+}
+
+#[test]
+fn r111_a_member_that_has_missed_a_move_stops_nobody_else() {
+    let mut cluster = site(3, 1, 17);
+    let production = cluster.remains(0).membership;
+    cluster.kill(1);
+    move_node3(&mut cluster, &[0]);
+    // A drill uses the former machine, which the second node still takes for a member.
+    cluster.restore_from(2, Some(1), &production);
+    list(&mut cluster, 2, &[]);
+    cluster.start(2);
+    wait_for(&mut cluster, [2]);
+    write(&mut cluster, 2, "drill");
+    [0, 3].into_iter().for_each(|machine| cluster.kill(machine));
+    cluster.start(1);
+    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 1));
+    [0, 3].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    write(&mut cluster, 0, "production");
+    assert!(is_ready(&cluster, 3));
+}
+
 #[test]
 fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
     let mut cluster = site(3, 3, 13);
     let production = cluster.remains(0).membership;
     // The drill has the names of production, and its node3 is on the machine that `move_node3` uses.
-    let places = [
-        (name(1), address(5)),
-        (name(2), address(6)),
-        (name(3), address(4)),
-    ];
-    for (machine, (own, _)) in [4, 5, 3].into_iter().zip(&places) {
-        let mut flags = cluster.settings(machine).clone();
-        (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
-        cluster.reconfigure(machine, flags);
-    }
+    give_names(&mut cluster, [4, 5, 3]);
     cluster.restore_from(4, Some(1), &production);
     (3..6).for_each(|machine| cluster.start(machine));
     wait_for(&mut cluster, 3..6);

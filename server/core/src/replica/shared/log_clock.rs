@@ -14,8 +14,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::CheckedCommand;
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_protocol::{CheckedCommand, ClusterVersion};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Index, RoleName, Term, Time, Write};
 
 use super::core::Core;
@@ -392,11 +392,14 @@ impl Core {
 
     /// Makes the first term after the start of a member later than all that the cluster has used (R109). That member may be an
     /// older copy. The new leader would then write other entries with the ids of lost ones, and no node could see the conflict.
+    /// Below cluster version 5, the node that has those entries may run an older release. It would abort at the conflict.
     pub(crate) fn skip_forgotten_terms(&mut self, now: Time) {
         let contact = self.raft.leader_contact(now);
         let start = &mut self.presences.start_without_leader;
         start.take_if(|start| contact.is_some_and(|ago| ago < now.since(*start)));
-        let may_have_forgotten = start.is_some() && self.raft.last().index > Index::FIRST;
+        let may_have_forgotten = start.is_some()
+            && self.raft.last().index > Index::FIRST
+            && (self.members.version() >= ClusterVersion::V5 || mutant("term_jumps_beside_older_releases"));
         planted!("forgotten_terms_used_again" => let may_have_forgotten = false);
         let now_us = self.clock.own_wall_us(now).filter(|_| may_have_forgotten);
         self.raft

@@ -5,7 +5,7 @@
 //! | its successor at the place of a member, if that has accepted a write | an operator has declared this cluster dead (R110) |
 //! | a majority that lists one of its nodes, unless it is the predecessor or the written successor of that | the other cluster can accept writes |
 //! | a single such member, if one node has founded it within the last hour | the founder may have lost its disk |
-//! | the cluster to which one of its members gives way at present | it stops as a whole (R111) |
+//! | the cluster to which one of its members gives way at present, unless that has missed a change of members | it stops as a whole (R111) |
 
 use raftkv_protocol::internal::{Condition, StopCause};
 use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeId};
@@ -23,6 +23,8 @@ pub(super) struct OwnLog<'a> {
     /// Whether it has been allowed to serve since then.
     pub(super) has_begun: bool,
     pub(super) members: &'a Membership,
+    /// Index of the entry with these members.
+    pub(super) members_index: u64,
     /// The members of the cluster that it has succeeded.
     pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
@@ -43,6 +45,8 @@ pub(super) struct Rival {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ground {
     Successor,
+    /// A majority of a predecessor runs, and this cluster has no write.
+    Predecessor,
     Majority,
     OneMember,
     /// Only another member hears the rival.
@@ -133,15 +137,24 @@ pub(super) fn rival(
     let heard = (successor.zip(Some(Ground::Successor)))
         .or_else(|| majority().zip(Some(Ground::Majority)))
         .or_else(|| one().zip(Some(Ground::OneMember)))
-        .map(|((cluster, address, ..), ground)| Rival {
+        .map(|((cluster, address, _, list), ground)| Rival {
             cluster,
             address: address.clone(),
-            ground,
+            ground: match ground {
+                Ground::Majority if has_any(list.members(), &own.predecessors) => Ground::Predecessor,
+                ground => ground,
+            },
         });
     planted!("cluster_gives_way_in_part" => return heard);
     heard.or_else(|| {
         let is_fellow = |said: &&Said| {
-            said.cluster == Some(own.members.cluster) && has_any(&own.members.members, &[said.identity])
+            // An outdated process defends addresses that the cluster may have left.
+            let is_current = said
+                .residence()
+                .is_some_and(|seen| seen.index >= own.members_index);
+            said.cluster == Some(own.members.cluster)
+                && has_any(&own.members.members, &[said.identity])
+                && (is_current || mutant("verdict_of_an_outdated_member_followed"))
         };
         let mut fellows = statements.fresh(now).map(|(_, said)| said).filter(is_fellow);
         let (cluster, address) = fellows.find_map(|said| said.account.as_ref()?.rival.clone())?;
@@ -161,6 +174,10 @@ impl Rival {
             Ground::Successor => format!(
                 "cluster {cluster} at {address} was recovered or restored from this cluster, and has accepted writes"
             ),
+            Ground::Predecessor => format!(
+                "this cluster was recovered or restored, and a majority of the former cluster {cluster} runs, so both \
+                 could accept writes. That one lacks the writes of an earlier recovery, which this one may have inherited"
+            ),
             Ground::Majority | Ground::OneMember => format!(
                 "cluster {cluster} lists {name} as a member at this address, but this node belongs to another cluster, so \
                  both could accept writes. One of them may have begun on empty data directories"
@@ -171,10 +188,9 @@ impl Rival {
                 )
             }
         };
-        let verb = if matches!(self.ground, Ground::Majority | Ground::OneMember) {
-            "replace"
-        } else {
-            "add"
+        let verb = match self.ground {
+            Ground::Predecessor | Ground::Majority | Ground::OneMember => "replace",
+            Ground::Successor | Ground::Fellow => "add",
         };
         format!(
             "{evidence}. This cluster has stopped, and keeps its files. To keep its data, stop that cluster, stop all nodes \

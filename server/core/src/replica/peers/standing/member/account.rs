@@ -155,6 +155,7 @@ impl Peers {
                 origin: restoring.origin.map(Origin::id),
                 has_begun: is_stopped || !restoring.is_unused(),
                 members: core.members.current(),
+                members_index: core.members.latest_index().get(),
                 predecessors: core.predecessors(),
                 has_written: self.has_written(core),
                 is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,

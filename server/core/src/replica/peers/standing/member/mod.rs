@@ -136,7 +136,7 @@ impl Peers {
             .member
             .rival
             .as_ref()
-            .is_some_and(|rival| rival.ground == Ground::Majority)
+            .is_some_and(|rival| matches!(rival.ground, Ground::Majority | Ground::Predecessor))
             && core.config.may_repair
             && core.is_bootstrapped_alone()
             && core.applied() == core.raft.last().index

@@ -9,9 +9,10 @@ use raftkv_protocol::{
     Address, ClusterId, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind, RepairStep,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::super::census::{Adviser, Census};
+use super::super::decision::is_listed;
 use super::super::loss::{DamagedFiles, DataLoss, RemainingFiles};
 use super::super::statements::Statements;
 use super::super::{ALIVE, TELL_INTERVAL};
@@ -91,18 +92,28 @@ impl Rejoining {
         };
     }
 
-    /// The requests to the members of a running cluster that has a place for this node.
+    /// The requests to the members of a running cluster that has a place for this node. Of several, that is the one of its
+    /// files or of `--peers`, and then a successor: its predecessor stops only when it hears the successor at this place (R110).
     pub(super) fn requests<'a>(
         &self,
         now: Time,
         ours: &Introduction,
         statements: &'a Statements,
     ) -> Vec<(&'a Address, NodeMessage)> {
-        let lists = statements.lists().map(|(list, _)| list);
-        let running =
-            lists.filter(|list| self.may_repair && list.has_place_of(ours) && now.since(list.at) < ALIVE);
-        let last = running.max_by_key(|list| list.at);
-        let members = last.into_iter().flat_map(|list| list.members());
+        let running = || {
+            let lists = statements.lists();
+            lists.filter(|(list, _)| self.may_repair && list.has_place_of(ours) && now.since(list.at) < ALIVE)
+        };
+        let of_files = self.remains().map(|remains| remains.membership.cluster);
+        let preferred = running().max_by_key(|(list, formed)| {
+            let is_named = of_files == Some(formed.cluster) || is_listed(ours, &list.node.address);
+            (is_named, list.predecessors.len(), formed.cluster.0)
+        });
+        let preferred = preferred.map(|(_, formed)| formed.cluster);
+        let of_it = running()
+            .filter(|(_, formed)| Some(formed.cluster) == preferred || mutant("rejoin_with_any_cluster"));
+        let last = of_it.max_by_key(|(list, _)| list.at);
+        let members = last.into_iter().flat_map(|(list, _)| list.members());
         let request = NodeMessage::Rejoin(RejoinMessage::Request {
             introduction: Box::new(ours.clone()),
             answered: self.answer.as_ref().map(|(number, ..)| *number),
