@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 use raftkv_protocol::internal::Reason;
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{EntryId, NodeId};
 
 use super::mend::Mender;
@@ -156,6 +157,7 @@ impl<D: Directory> Incoming<D> {
             Taken::Broken(what) => {
                 if Reason::NoRoom.is_stated_by(what) {
                     tracing::warn!("{}", intake.shortage());
+                    intact.map_or(Ok(()), |files| drop_history(files, incidents))?;
                 }
                 drop(intake);
                 self.give_up();
@@ -300,4 +302,20 @@ impl<D: Directory> Stores for NewStores<'_, D> {
     fn remove(&self, store: StoreNumber) {
         remove_stores(self.directory, |other| other == store);
     }
+}
+
+/// Makes room for the next attempt. The snapshot would replace this history anyway (R130).
+fn drop_history<D: Directory>(
+    files: &StoreFiles<D>,
+    incidents: &mut Vec<Incident>,
+) -> Result<(), StoreError> {
+    planted!("history_blocks_a_snapshot" => return Ok(()));
+    let Some(before) = files.history.widest_trim() else {
+        return Ok(());
+    };
+    let warning = WarningKind::HistoryLost.warning(format!(
+        "not enough disk space for a snapshot: this node has dropped its history before revision {before}; free disk space"
+    ));
+    incidents.push(Incident::HistoryGivenUp { before, warning });
+    files.history.trim(before)
 }

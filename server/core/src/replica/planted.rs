@@ -140,6 +140,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a leader with room accepts puts for which no quorum has room (R104)",
     ),
     (
+        "history_blocks_a_snapshot",
+        "a follower never catches up, because its own history takes the space for the snapshot (R130)",
+    ),
+    (
+        "history_stays_while_a_put_waits",
+        "a put is refused although history could give way to it (R130)",
+    ),
+    (
         "puts_refused_before_space_returns",
         "a put is refused while the log and the history of earlier writes are about to give way (R130)",
     ),

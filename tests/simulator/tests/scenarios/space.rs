@@ -191,6 +191,8 @@ fn a_follower_without_room_says_so_votes_and_catches_up_once_there_is_room() {
                 .contains("MiB besides the reserve")
     };
     cluster.run_until("the snapshot does not fit", is_explained);
+    // Another program takes the space of the history that it has dropped.
+    cluster.leave_free(lagging, RESERVE + 100_000);
 
     // The other follower can only win with the vote of this one.
     let former = cluster.leader().unwrap();
@@ -314,15 +316,79 @@ fn a_burst_of_puts_takes_turns_for_the_space_and_none_is_told_that_the_disk_is_f
 }
 
 #[test]
-fn a_put_does_not_wait_for_the_space_of_much_smaller_writes() {
+fn history_gives_way_to_a_put_on_a_disk_that_is_not_nearly_full() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
+    cluster.measure(leader, RESERVE + RESERVE / 2);
+    let waiting = cluster.ask(leader, put("large0", &value(b'y')));
+    for _ in 0..2 {
+        cluster.run_for(Duration::from_millis(100));
+        cluster.measure(leader, RESERVE + RESERVE / 2);
+    }
+    let store = cluster.node(leader).store().unwrap();
+    assert_eq!(store.oldest_kept(), store.revision());
+    assert!(cluster.answer(waiting).is_none());
+    cluster.measure(leader, 3 * RESERVE);
+    assert_eq!(code(&cluster.wait(waiting)), None);
+}
+
+#[test]
+fn a_put_takes_only_the_history_that_it_needs_and_none_if_all_is_too_little() {
+    let oldest_kept = |keys, value_bytes| {
+        let mut cluster = filled(keys, |config| config.limits.value_bytes = value_bytes);
+        let (leader, _) = roles(&cluster);
+        cluster.measure(leader, RESERVE + RESERVE / 2);
+        cluster.ask(leader, put("k", &"v".repeat(value_bytes)));
+        for _ in 0..2 {
+            cluster.run_for(Duration::from_millis(100));
+            cluster.measure(leader, RESERVE + RESERVE / 2);
+        }
+        cluster.node(leader).store().unwrap().oldest_kept().0
+    };
+    assert!((2..15).contains(&oldest_kept(30, VALUE_BYTES)));
+    assert_eq!(oldest_kept(3, 5 * VALUE_BYTES), 1);
+}
+
+#[test]
+fn history_gives_way_to_a_snapshot() {
+    let (mut cluster, lagging) = lagging(20, 100_000);
+    // A script measures no space by itself, so the second attempt is the regular one.
+    cluster.run_for(Duration::from_secs(30));
+    assert_catches_up(&mut cluster, lagging);
+}
+
+#[test]
+fn a_small_put_is_accepted_beside_a_large_one_that_is_refused() {
     let mut cluster = filled(1, |_| {});
     let (leader, _) = roles(&cluster);
     cluster.measure(leader, RESERVE + RESERVE / 2);
-    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
-    let asked = cluster.now;
-    let answer = cluster.call(leader, put("large0", &value(b'y')));
-    assert_eq!(code(&answer), Some(ErrorCode::NoSpace));
-    assert!(cluster.now.since(asked) < Duration::from_millis(10));
+    let calls = [put("large0", &value(b'y')), put("k", "v")].map(|put| cluster.ask(leader, put));
+    assert_eq!(
+        calls.map(|call| code(&cluster.wait(call))),
+        [Some(ErrorCode::NoSpace), None]
+    );
+}
+
+#[test]
+fn a_put_outlasts_a_short_lack_of_room_at_the_leader_or_its_followers() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, followers) = roles(&cluster);
+    for machines in [&followers[..], &[followers[0], followers[1], leader]] {
+        let measure = |cluster: &mut Cluster, bytes| {
+            machines
+                .iter()
+                .for_each(|machine| cluster.measure(*machine, bytes));
+            cluster.run_for(Duration::from_millis(100));
+        };
+        measure(&mut cluster, RESERVE - 1);
+        let waiting = cluster.ask(leader, put("k", "v"));
+        cluster.run_for(Duration::from_millis(100));
+        assert!(cluster.answer(waiting).is_none());
+        measure(&mut cluster, 10 * RESERVE);
+        assert_eq!(code(&cluster.wait(waiting)), None);
+        cluster.measure(leader, 10 * RESERVE);
+    }
 }
 
 #[test]

@@ -86,7 +86,7 @@ const MEMTABLES_OF_SPARE: u64 = 4;
 const LEAST_MEMTABLES_OF_RESERVE: u64 = 8;
 const LEAST_MEMTABLES_BYTES: u64 = 4 << 20;
 
-/// Accepted writes take space that a flush and a trim soon return. Their count fades over this time.
+/// Time for which a put waits while history and the log give way.
 pub(crate) const RECLAIM_TIME: Duration = Duration::from_millis(500);
 
 /// A disk that was nearly full has recovered at this multiple of the reserve, or with the next put.
@@ -136,7 +136,7 @@ struct Voters {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Room {
     Enough,
-    /// Accepted writes may have used the space. The next measurement decides.
+    /// A write did not fit. The next measurement decides whether the disk is nearly full.
     Doubtful,
     /// Less than the reserve, and not clearly more again yet.
     Low,
@@ -158,8 +158,15 @@ struct Postponed {
 pub(crate) struct RoomForPuts {
     /// Size of the puts that fit at present.
     pub(crate) free_bytes: u64,
-    /// Additional size that may fit once the space of recent writes has returned.
-    pub(crate) returning_bytes: u64,
+    /// Size of the largest put that waits for more space.
+    pub(crate) most_waiting_bytes: u64,
+}
+
+/// A put that has found too little room, even without the writes since the last measurement.
+#[derive(Clone, Copy, Debug)]
+struct Shortage {
+    bytes: u64,
+    since: Time,
 }
 
 /// Free space and reserve.
@@ -169,8 +176,7 @@ pub(crate) struct Space {
     free_bytes: u64,
     /// Maximum space that the writes accepted since the last measurement may have used.
     spent_bytes: u64,
-    /// Size of the recent writes, and the time until which their space may still return.
-    returning: (u64, Time),
+    shortage: Option<Shortage>,
     /// Like `spent_bytes`, for the entries of a leader that this node has stored.
     appended_bytes: u64,
     /// Space for recent deletes of ranges. They take it only with their flush, so each measurement forgets half of it.
@@ -192,7 +198,7 @@ impl Space {
             room: Room::Enough,
             free_bytes: UNKNOWN,
             spent_bytes: 0,
-            returning: (0, Time(0)),
+            shortage: None,
             appended_bytes: 0,
             deleting_bytes: 0,
             reserve_bytes,
@@ -453,28 +459,58 @@ impl Space {
 
     /// The space for which puts take turns; `None`: all are refused at once.
     pub(crate) fn room_to_share(&self, now: Time) -> Option<RoomForPuts> {
-        let (free_bytes, (recent_bytes, until)) = (self.room_for_puts(), self.returning);
-        (free_bytes.is_some() || now < until).then_some(RoomForPuts {
-            free_bytes: free_bytes.unwrap_or(0),
-            returning_bytes: if now < until { recent_bytes } else { 0 },
+        let waits = self
+            .shortage
+            .is_none_or(|shortage| now.since(shortage.since) < RECLAIM_TIME);
+        let measured_bytes = self.room_for_puts(0);
+        (waits || measured_bytes.is_some()).then_some(RoomForPuts {
+            free_bytes: self.room_for_puts(self.spent_bytes).unwrap_or(0),
+            most_waiting_bytes: measured_bytes.filter(|_| !waits).unwrap_or(u64::MAX),
         })
     }
 
-    /// The size of the puts that leave the reserve free; `None`: none are accepted.
-    fn room_for_puts(&self) -> Option<u64> {
-        let bytes = match self.reserve_bytes {
-            0 => UNKNOWN,
-            reserve_bytes => self
-                .spare_bytes()
-                .saturating_sub(self.spent_bytes + reserve_bytes),
-        };
-        (self.room == Room::Enough && self.voters.lack.is_none()).then_some(bytes / WRITTEN_FOR_EACH)
+    /// Notes that a put of this size waits for space.
+    pub(crate) fn note_waiting(&mut self, now: Time, bytes: u64) {
+        if self.room_for_puts(0) < Some(bytes) {
+            self.shortage.get_or_insert(Shortage { bytes, since: now });
+        }
     }
 
-    /// Returns whether there is space for writes of this size, and counts them if so: between two
+    /// Forgets a shortage if its put fits. Beside smaller puts that are accepted, it is also forgotten after a time of
+    /// refusals, because those puts make new history.
+    pub(crate) fn review_shortage(&mut self, now: Time) {
+        if let Some(room_bytes) = self.room_for_puts(0) {
+            self.shortage.take_if(|shortage| {
+                shortage.bytes <= room_bytes || now.since(shortage.since) >= 2 * RECLAIM_TIME
+            });
+        }
+    }
+
+    /// The space that a put lacks on this disk, unless that is nearly full. History and the log give way to it (R130).
+    pub(crate) fn missing_bytes(&self) -> Option<u64> {
+        let shortage = self.shortage.filter(|_| !self.is_low())?;
+        let bytes = shortage.bytes.saturating_sub(self.own_room(0));
+        (bytes > 0).then_some(bytes * WRITTEN_FOR_EACH)
+    }
+
+    /// The size of the puts that leave the reserve free after `spent_bytes`.
+    fn own_room(&self, spent_bytes: u64) -> u64 {
+        let bytes = match self.reserve_bytes {
+            0 => UNKNOWN,
+            reserve_bytes => self.spare_bytes().saturating_sub(spent_bytes + reserve_bytes),
+        };
+        bytes / WRITTEN_FOR_EACH
+    }
+
+    /// Like [`Space::own_room`]; `None`: no put is accepted.
+    fn room_for_puts(&self, spent_bytes: u64) -> Option<u64> {
+        (!self.is_low() && self.voters.lack.is_none()).then(|| self.own_room(spent_bytes))
+    }
+
+    /// Returns whether there is space for a write of this size, and counts it if so: between two
     /// measurements a fast disk can take more than the reserve.
-    pub(crate) fn takes(&mut self, now: Time, bytes: u64) -> bool {
-        let Some(room_bytes) = self.room_for_puts() else {
+    pub(crate) fn takes(&mut self, bytes: u64) -> bool {
+        let Some(room_bytes) = self.room_for_puts(self.spent_bytes) else {
             return false;
         };
         if bytes > room_bytes {
@@ -482,9 +518,6 @@ impl Space {
             return false;
         }
         self.spent_bytes += bytes * WRITTEN_FOR_EACH;
-        let (earlier_bytes, until) = self.returning;
-        let left_bytes = u128::from(earlier_bytes) * until.since(now).as_micros() / RECLAIM_TIME.as_micros();
-        self.returning = (left_bytes as u64 + bytes, now.after(RECLAIM_TIME));
         true
     }
 
@@ -536,7 +569,7 @@ mod tests {
     fn the_refusal_of_a_large_put_names_no_limit_that_is_already_met() {
         let mut space = Space::new(4 << 20);
         space.measured(6 << 20);
-        assert!(!space.takes(Time(0), 1 << 20));
+        assert!(!space.takes(1 << 20));
         assert!(
             space
                 .explanation()
@@ -692,7 +725,7 @@ mod tests {
         assert_eq!(most(3200 + 210), Some(210));
         assert_eq!(most(3200 + 10), Some(207));
         space.measured(3200 + 5000);
-        assert!(space.takes(Time(0), 500));
+        assert!(space.takes(500));
         assert_eq!(space.most_image_bytes(7), Some(3000), "each byte may become four");
         assert_eq!(Space::new(0).most_image_bytes(7), None);
     }
@@ -700,21 +733,22 @@ mod tests {
     #[test]
     fn what_was_admitted_counts_until_the_disk_is_measured_again() {
         let mut space = Space::new(1000);
-        assert!(space.takes(Time(0), 1 << 40), "nothing is known yet");
+        assert!(space.takes(1 << 40), "nothing is known yet");
         space.measured(1800);
-        assert!(space.takes(Time(0), 150));
-        assert!(!space.takes(Time(0), 51), "600 of 800 bytes are spent");
-        assert!(!space.takes(Time(0), 1), "until it is measured");
+        assert!(space.takes(150));
+        assert!(!space.takes(51), "600 of 800 bytes are spent");
+        assert!(space.takes(50), "a smaller write still fits");
+        assert!(!space.takes(1));
         assert!(!space.is_low(), "only a measurement decides");
         space.measured(1250);
-        assert!(space.takes(Time(0), 50));
-        assert!(!space.takes(Time(0), 50));
+        assert!(space.takes(50));
+        assert!(!space.takes(50));
         space.measured(1249);
         assert!(
             space.is_low(),
             "after a refusal, the free space must clearly exceed the reserve"
         );
         space.measured(999);
-        assert!(!space.takes(Time(0), 0));
+        assert!(!space.takes(0));
     }
 }

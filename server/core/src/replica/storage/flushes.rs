@@ -25,7 +25,7 @@ use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 use super::answer_limits::AnswerLimits;
 use super::history_age::HistoryAge;
 use super::history_count::HistoryCount;
-use super::history_limits::oldest_within_limits;
+use super::history_limits::{oldest_beside_a_put, oldest_within_limits};
 use super::last_trim::LastTrim;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
@@ -296,7 +296,8 @@ impl FlushCycle {
             // A flush can take less space than is kept for it.
             || core.could_fill_the_disk()
             // Only a flush frees the large values that a trim has dropped.
-            || (core.space.is_recovering() && core.store.oldest_kept() > self.frozen_oldest);
+            || ((core.space.is_recovering() || core.space.missing_bytes().is_some())
+                && core.store.oldest_kept() > self.frozen_oldest);
         if !is_due {
             return;
         }
@@ -475,6 +476,7 @@ impl FlushCycle {
     pub(crate) fn space_measured(&mut self, core: &mut Core, now: Time, free_bytes: u64, out: &mut Outbox) {
         let was_low = core.space.is_low();
         core.space.measured(free_bytes);
+        core.space.review_shortage(now);
         core.space.admit_flush_if_due(now);
         core.store.set_disk_budget(core.space.most_memtables_bytes());
         let reserve_bytes = core.space.statistics().reserve_bytes;
@@ -496,6 +498,11 @@ impl FlushCycle {
             // Members need the new state soon, for example to choose the next leader.
             core.presences.tell_now();
         }
+        if self.is_idle()
+            && let Some(oldest) = oldest_beside_a_put(core, self.history.as_ref())
+        {
+            self.propose_keeping_from(core, now, oldest);
+        }
         if !core.space.is_recovering() {
             return;
         }
@@ -516,7 +523,7 @@ impl FlushCycle {
             log_tail_entries: 0,
             ..core.config.retention
         };
-        let (needs, retention) = if core.space.is_low() {
+        let (needs, retention) = if core.space.is_low() || core.space.missing_bytes().is_some() {
             (&[][..], none)
         } else {
             (needs, core.config.retention)

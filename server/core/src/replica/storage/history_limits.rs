@@ -8,6 +8,7 @@
 
 use raftkv_protocol::{ClusterVersion, Revision};
 use raftkv_raft::Time;
+use raftkv_raft::simulation::planted;
 
 use crate::replica::HistoryDefaults;
 use crate::replica::shared::core::Core;
@@ -43,6 +44,28 @@ pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStat
         max_bytes: most_bytes,
     };
     oldest_with(leeway, history, limits, now_us)
+}
+
+/// The oldest revision that leaves room for a waiting put; `None`: none waits, or no trim would be enough.
+pub(crate) fn oldest_beside_a_put(core: &Core, history: Option<&HistoryStatistics>) -> Option<Revision> {
+    planted!("history_stays_while_a_put_waits" => return None);
+    let (missing_bytes, reserve_bytes) = (core.space.missing_bytes()?, core.config.retention.reserve_bytes);
+    let (kept, revision) = (core.store.oldest_kept(), core.store.revision());
+    let mut freed_bytes = 0;
+    for memtable in history.iter().flat_map(|history| &history.memtables) {
+        if let Some((_, last)) = memtable
+            .revisions
+            .filter(|(_, last)| (kept..revision).contains(last))
+        {
+            freed_bytes += memtable.event_bytes + memtable.image_bytes;
+            // A smaller step would make the next put wait again.
+            if freed_bytes >= missing_bytes.max(reserve_bytes / 2) {
+                return Some(Revision(last.0 + 1));
+            }
+        }
+    }
+    // The log and the last memtables also return space.
+    (missing_bytes <= freed_bytes + reserve_bytes && kept < revision).then_some(revision)
 }
 
 /// The log time before which nothing is trimmed for its age alone.

@@ -336,7 +336,7 @@ impl Writes {
         let disk = core.space.room_to_share(now);
         planted!("puts_refused_before_space_returns" => let disk = disk.and(None));
         if disk.is_none() {
-            room::refuse_without_space(core, now, &mut batch, out);
+            room::refuse_without_space(core, &mut batch, out);
         }
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
@@ -351,8 +351,11 @@ impl Writes {
         }
         let admitted = self.admission.select(now, &mut batch, allowance, disk);
         self.throttle.admitted(admitted);
+        if let Some(bytes) = self.admission.take_wanted_disk_bytes() {
+            core.space.note_waiting(now, bytes);
+        }
         if have_waited || disk.is_some() {
-            room::refuse_without_space(core, now, &mut batch, out);
+            room::refuse_without_space(core, &mut batch, out);
         }
         self.propose(core, now, batch, out);
     }

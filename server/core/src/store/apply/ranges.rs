@@ -254,7 +254,7 @@ pub fn ranges_of(command: &[u8]) -> Vec<KeyRange> {
 }
 
 /// The stored data that a command can write again, in any branch.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Rewritten {
     /// The ranges that it deletes, ascending and disjoint.
     pub(crate) deleted: Vec<KeyRange>,

@@ -91,13 +91,12 @@ impl Room {
             || (self.bytes == 0 && self.allowance >= LEAST_BURST_BYTES)
     }
 
-    /// Returns whether a put waits for disk space. One that cannot fit even then passes, and is refused with the real cause.
+    /// Returns whether a put waits for disk space. One that has no hope of it passes, and is refused with the real cause.
     fn lacks_disk_for(&self, write: &WaitingWrite) -> bool {
         let bytes = memtable_bytes(write);
-        let waits = |disk: RoomForPuts| {
-            self.bytes + bytes > disk.free_bytes && bytes <= disk.free_bytes + disk.returning_bytes
-        };
-        write.command.grows_the_store() && self.disk.is_some_and(waits)
+        let waits =
+            |disk: RoomForPuts| self.bytes + bytes > disk.free_bytes && bytes <= disk.most_waiting_bytes;
+        self.disk.is_some_and(waits) && write.command.grows_the_store()
     }
 }
 
@@ -117,6 +116,8 @@ pub(super) struct Admission {
     attempt_at: Option<Time>,
     /// Whether a flush or a lack of space has delayed a write in the last attempt.
     is_slowed: bool,
+    /// Size of the largest put that has waited for disk space in that attempt.
+    wanted_disk_bytes: Option<u64>,
     /// Time until which large shares wait for a follower.
     held_until: Time,
     /// Time of the next search for writes to refuse.
@@ -137,6 +138,10 @@ impl Admission {
     /// Number of writes that are delayed because of a flush.
     pub(super) fn slowed(&self) -> usize {
         if self.is_slowed { self.len() } else { 0 }
+    }
+
+    pub(super) fn take_wanted_disk_bytes(&mut self) -> Option<u64> {
+        self.wanted_disk_bytes.take()
     }
 
     pub(super) fn describe(&self, now: Time, backlog: &mut Backlog) {
@@ -259,6 +264,7 @@ impl Admission {
                 continue;
             }
             if room.lacks_disk_for(write) {
+                self.wanted_disk_bytes = self.wanted_disk_bytes.max(Some(memtable_bytes(write)));
                 self.is_slowed = true;
                 continue;
             }

@@ -1,7 +1,6 @@
 //! Refusals of writes for which the leader's disk has no room (R104). `surveys.rs` has those for the deletes of ranges.
 
 use raftkv_protocol::{Command, ErrorCode, decode_command};
-use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
 use super::WaitingWrite;
@@ -12,23 +11,16 @@ use crate::replica::shared::space::{EXHAUSTED, deleted_bytes};
 pub(super) const NO_ROOM_TO_DELETE: &str =
     "a delete writes its keys again, and the disk has no room for so many; nothing was changed";
 
-/// Refuses the puts of `batch` if there is no disk space for them.
-pub(super) fn refuse_without_space(
-    core: &mut Core,
-    now: Time,
-    batch: &mut Vec<WaitingWrite>,
-    out: &mut Outbox,
-) {
-    if !batch.is_empty()
-        && !core
-            .space
-            .takes(now, batch.iter().map(WaitingWrite::stored_bytes).sum())
-    {
-        let explanation = core.space.explanation();
-        for write in batch.extract_if(.., |write| write.command.grows_the_store()) {
-            mark("put refused for want of space");
-            out.answer(write.ticket, core.refusal(ErrorCode::NoSpace, &explanation));
-        }
+/// Refuses the puts of `batch` for which there is no disk space.
+pub(super) fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
+    let lacks_room =
+        |write: &mut WaitingWrite| !core.space.takes(write.stored_bytes()) && write.command.grows_the_store();
+    for write in Vec::from_iter(batch.extract_if(.., lacks_room)) {
+        mark("put refused for want of space");
+        out.answer(
+            write.ticket,
+            core.refusal(ErrorCode::NoSpace, &core.space.explanation()),
+        );
     }
     refuse_large_deletes(core, batch, out);
     refuse_large_leases(core, batch, out);

@@ -126,6 +126,8 @@ impl Writes {
     fn end_survey(&mut self, core: &mut Core, mut survey: Survey) {
         core.space.note_delete(survey.deleted_bytes);
         survey.write.is_surveyed = true;
+        // An entry that would keep more is refused when it is applied.
+        survey.write.kept_bytes = survey.write.kept_bytes.min(MAX_TXN_RANGE_BYTES as u64);
         self.push(survey.write);
     }
 
@@ -142,8 +144,7 @@ impl Writes {
                 return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
             }
             // The store cannot be read now, so the entry will read its ranges itself, and its values count as the largest.
-            let most_bytes = left(Count::KeptValue) * core.config.limits.value_bytes;
-            survey.write.kept_bytes += most_bytes.min(MAX_TXN_RANGE_BYTES) as u64;
+            survey.write.kept_bytes += (left(Count::KeptValue) * core.config.limits.value_bytes) as u64;
             return self.end_survey(core, survey);
         }
         let (shape, max_bytes) = match count {

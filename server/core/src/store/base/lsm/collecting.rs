@@ -28,10 +28,14 @@ const SMALL: u64 = 8;
 const MANY_SMALL: usize = 16;
 /// On a tight disk, a collection is due if this fraction of the bytes is garbage.
 const GARBAGE_ON_A_TIGHT_DISK: u64 = 16;
+/// Garbage beyond this fraction of the free space is never too little: puts could be refused for it.
+const GARBAGE_OF_FREE_SPACE: u64 = 8;
 /// A disk is tight below this multiple of the reserve of compactions. That is twice the reserve for puts.
 const RESERVES: u64 = 8;
 /// A collection uses at most this fraction of the free space. It may use the reserve, because it frees more.
 const OF_FREE_SPACE: u64 = 4;
+/// The same for one file that is mostly garbage. It may have been written when the disk had more space.
+const ONE_FILE_OF_FREE_SPACE: u64 = 2;
 
 /// Result of [`LsmBase::collect_values`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,8 +67,9 @@ fn candidates<'f>(
     let all: u64 = files.iter().map(|(_, state)| state.bytes).sum();
     let live: u64 = files.iter().map(|(_, state)| state.live_bytes).sum();
     let garbage = all - live;
-    let is_tight = garbage > space.room && garbage > all / GARBAGE_ON_A_TIGHT_DISK;
-    if garbage > file_bytes / SMALL && (garbage > live || is_tight) {
+    let exceeds = |least: u64| garbage > least.min(space.free / GARBAGE_OF_FREE_SPACE);
+    let is_tight = garbage > space.room && exceeds(all / GARBAGE_ON_A_TIGHT_DISK);
+    if exceeds(file_bytes / SMALL) && (garbage > live || is_tight) {
         let live_share = |live: u64, of: u64| (u128::from(live) << 32) / u128::from(of.max(1));
         files.retain(|(_, state)| live_share(state.live_bytes, state.bytes) <= live_share(live, all));
         files.sort_by_key(|(_, state)| live_share(state.live_bytes, state.bytes));
@@ -87,7 +92,13 @@ fn chosen<'f>(
     let mut bytes = 0;
     for &(number, state) in candidates {
         let with_it = bytes + state.live_bytes;
-        if with_it <= space.free / OF_FREE_SPACE && (with_it <= file_bytes || chosen.is_empty()) {
+        let is_worth_more = chosen.is_empty() && state.live_bytes < state.bytes / 2;
+        let fraction = if is_worth_more {
+            ONE_FILE_OF_FREE_SPACE
+        } else {
+            OF_FREE_SPACE
+        };
+        if with_it <= space.free / fraction && (with_it <= file_bytes || chosen.is_empty()) {
             chosen.push((number, state));
             bytes = with_it;
         }
@@ -319,7 +330,15 @@ mod tests {
         );
         assert_eq!(choice(&files, Space { free: 4000, room: 0 }), [2, 1]);
         assert_eq!(choice(&files, Space { free: 800, room: 0 }), [2]);
-        assert_eq!(choice(&files, Space { free: 700, room: 0 }), [0; 0]);
+        assert_eq!(choice(&files, Space { free: 400, room: 0 }), [2]);
+        assert_eq!(choice(&files, Space { free: 398, room: 0 }), [0; 0]);
+    }
+
+    #[test]
+    fn a_nearly_full_disk_collects_little_garbage() {
+        let files = [(800, 800), (800, 800), (100, 10)];
+        assert_eq!(choice(&files, Space { free: 800, room: 0 }), [0; 0]);
+        assert_eq!(choice(&files, Space { free: 400, room: 0 }), [2]);
     }
 
     #[test]
