@@ -60,8 +60,8 @@ pub struct Account {
 /// The address of a member in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Residence {
-    /// Index of the configuration.
-    pub index: u64,
+    /// Term and index of the configuration. An uncommitted one can have a higher index than its successors.
+    pub entry: (u64, u64),
     /// The address.
     pub address: Address,
 }

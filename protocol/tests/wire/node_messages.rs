@@ -198,7 +198,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         last: (2, 3),
         condition: Condition::Stopped(StopCause::Outdated),
         residence: Some(Residence {
-            index: 1,
+            entry: (2, 1),
             address: "b".into(),
         }),
         term_start: None,
@@ -215,7 +215,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     let encoded = sent(&message, KNOWN_FEATURES);
     assert_eq!(encoded[2], 11);
     assert!(
-        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x01\x01b\0\x01\0\0\x01\x07"),
+        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x07"),
         "{encoded:?}"
     );
     assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));

@@ -32,6 +32,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a process that has missed a move stops its serving cluster (R111)",
     ),
     (
+        "configurations_ordered_by_index",
+        "a former machine with an uncommitted configuration displaces the moved node (R108)",
+    ),
+    (
+        "empty_node_joins_a_drill",
+        "an empty node joins a drill that has used its machine, and its own cluster stops (R110)",
+    ),
+    (
         "rejoin_with_any_cluster",
         "an empty member of a successor joins the predecessor, and both clusters serve (R110)",
     ),

@@ -6,7 +6,7 @@ use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
 use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, NodeId, Request, Revision};
 
 use super::cluster::{Cluster, Moves, address, code, command, config, found, get, name, put, put_with_ttl};
-use super::members::remove;
+use super::members::{remove, transfer};
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
@@ -153,6 +153,28 @@ fn r108_a_former_machine_and_a_lagging_member_elect_nobody() {
         cluster.node(0).warnings(cluster.now)[0].kind,
         WarningKind::CopiedDirectory
     );
+}
+
+#[test]
+fn r108_an_uncommitted_configuration_does_not_make_a_former_machine_newer() {
+    let mut cluster = site(3, 1, 1);
+    cluster.call(0, transfer(Some(name(3)))).outcome.unwrap();
+    write(&mut cluster, 2, "common");
+    cluster.isolate(2);
+    for number in 0..40 {
+        cluster.ask(2, put(&format!("k{number}"), "v"));
+    }
+    cluster.ask(2, remove(name(1)));
+    cluster.run_for(Duration::from_millis(100));
+    assert_ne!(cluster.remains(2).membership, cluster.remains(0).membership);
+    cluster.kill(2);
+    cluster.rejoin(2);
+    cluster.run_for(WHILE);
+    move_node3(&mut cluster, &[0, 1]);
+    cluster.run_for(WHILE);
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    assert!(problem(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004") && is_ready(&cluster, 3));
 }
 
 #[test]
@@ -541,6 +563,17 @@ fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
     move_node3(&mut cluster, &[0, 1]);
     cluster.run_for(WHILE);
     assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
+
+    // The moved node loses its disk, and starts before its peers.
+    (0..2).for_each(|machine| cluster.kill(machine));
+    cluster.wipe(3);
+    list(&mut cluster, 3, &[1, 2]);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(!cluster.is_formed(3));
+    (0..2).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 1, 3]);
+    assert!(!has(&mut cluster, 3, "drill"));
 }
 
 #[test]

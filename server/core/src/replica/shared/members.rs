@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raftkv_protocol::{
     Address, ClusterVersion, Introduction, LeaderHint, Member, MemberId, NodeId, NodeName,
 };
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Entry, EntryKind, Index};
 
 use crate::membership::{Membership, Roster, UnreadableMembership, cluster_version_in};
@@ -146,6 +147,13 @@ impl Members {
     pub(crate) fn latest_as_of(&self, index: Index) -> (Index, &Membership) {
         let known = self.known_as_of(index);
         (known.entry.id.index, &known.membership)
+    }
+
+    /// Term and index of the configuration in effect as of `index`. They order the configurations of different logs.
+    pub(crate) fn entry_as_of(&self, index: Index) -> (u64, u64) {
+        let id = self.known_as_of(index).entry.id;
+        planted!("configurations_ordered_by_index" => return (0, id.index.get()));
+        (id.term.0, id.index.get())
     }
 
     /// Index of the configuration in effect.

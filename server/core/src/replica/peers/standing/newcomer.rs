@@ -276,7 +276,8 @@ impl Newcomer {
     }
 
     fn repeat_requests(&self, now: Time, out: &mut Outbox) {
-        for (member, request) in self.rejoining.requests(now, &self.ours, &self.statements) {
+        let flags = (&self.ours, self.join.as_deref().unwrap_or_default());
+        for (member, request) in self.rejoining.requests(now, flags, &self.statements) {
             self.report_version(member, out);
             out.send(member, request);
         }

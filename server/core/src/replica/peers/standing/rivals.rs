@@ -23,8 +23,8 @@ pub(super) struct OwnLog<'a> {
     /// Whether it has been allowed to serve since then.
     pub(super) has_begun: bool,
     pub(super) members: &'a Membership,
-    /// Index of the entry with these members.
-    pub(super) members_index: u64,
+    /// Term and index of the entry with these members.
+    pub(super) members_entry: (u64, u64),
     /// The members of the cluster that it has succeeded.
     pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
@@ -151,7 +151,7 @@ pub(super) fn rival(
             // An outdated process defends addresses that the cluster may have left.
             let is_current = said
                 .residence()
-                .is_some_and(|seen| seen.index >= own.members_index);
+                .is_some_and(|seen| seen.entry >= own.members_entry);
             said.cluster == Some(own.members.cluster)
                 && has_any(&own.members.members, &[said.identity])
                 && (is_current || mutant("verdict_of_an_outdated_member_followed"))
@@ -196,7 +196,8 @@ impl Rival {
             "{evidence}. This cluster has stopped, and keeps its files. To keep its data, stop that cluster, stop all nodes \
              of this one, delete the file `stopped` in each data directory, and start them. To keep that cluster, start \
              this node with its data directory from there. If it has none, move this one away, start the node with --join \
-             {address} and run: kvctl --endpoints {address} member {verb} {name}"
+             {address} and run: kvctl --endpoints {address} member {verb} {name}. If the other members still serve, only \
+             this node was outdated: stop it and that cluster, delete its file `stopped`, and start it"
         )
     }
 }

@@ -38,12 +38,9 @@ impl Core {
 
     /// The address of a member in the configuration as of an entry.
     pub(super) fn residence(&self, member: NodeId, as_of: Index) -> Option<Residence> {
-        let (index, members) = self.members.latest_as_of(as_of);
-        let (index, address) = (
-            index.get(),
-            members.member(raft::NodeId(member.0))?.address.clone(),
-        );
-        Some(Residence { index, address })
+        let member = self.members.as_of(as_of).member(raft::NodeId(member.0))?;
+        let (entry, address) = (self.members.entry_as_of(as_of), member.address.clone());
+        Some(Residence { entry, address })
     }
 
     pub(super) fn first_members(&self) -> Option<Membership> {
@@ -155,7 +152,7 @@ impl Peers {
                 origin: restoring.origin.map(Origin::id),
                 has_begun: is_stopped || !restoring.is_unused(),
                 members: core.members.current(),
-                members_index: core.members.latest_index().get(),
+                members_entry: core.members.entry_as_of(core.raft.last().index),
                 predecessors: core.predecessors(),
                 has_written: self.has_written(core),
                 is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,

@@ -384,7 +384,7 @@ impl Peers {
 /// Returns whether the process at `address`, whose own configuration is `seen`, has missed the move in `record`.
 fn has_missed(address: &Address, seen: Option<&Residence>, record: Option<&Residence>) -> bool {
     seen.zip(record).is_some_and(|(seen, record)| {
-        seen.index < record.index && seen.address != record.address && *address != record.address
+        seen.entry < record.entry && seen.address != record.address && *address != record.address
     })
 }
 
