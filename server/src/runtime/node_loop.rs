@@ -326,6 +326,7 @@ impl NodeLoop {
             }
             Output::Answer { token, response } => self.answer(token, response),
             Output::BeginWatch(begin) => self.begin_watch(*begin)?,
+            Output::HurryWatches(revision) => self.watches.hurry(revision),
             Output::EndWatches(failure) => self.watches.end_all(failure),
             Output::Forward {
                 token,

@@ -130,6 +130,8 @@ pub(super) enum Order {
     Progress(ConnectionId, Sink),
     /// History before this revision can be removed once the watches have read it.
     Trim(Trimmer, Revision),
+    /// The disk lacks space at this revision.
+    Hurry(Revision),
     EndAll(Failure),
     /// A snapshot of this revision has replaced the store.
     Replaced(StoreFiles, Revision),
@@ -289,6 +291,10 @@ impl WatchSender {
             0 => trimmer.trim(oldest_kept),
             _ => self.order(Order::Trim(trimmer, oldest_kept)),
         }
+    }
+
+    pub(crate) fn hurry(&self, revision: Revision) {
+        self.order(Order::Hurry(revision));
     }
 
     pub(crate) fn end_all(&self, failure: Failure) {

@@ -15,6 +15,9 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Minimum interval between checks, each of which visits all watches.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Time for which a lack of disk space suspends the delay.
+const HURRY: Duration = Duration::from_secs(1);
+
 /// The trims that wait.
 #[derive(Debug, Default)]
 pub(super) struct DelayedTrims {
@@ -23,11 +26,21 @@ pub(super) struct DelayedTrims {
     /// Revision of the last trim that was released.
     released: Revision,
     check_at: Time,
+    /// Time until which no trim waits.
+    hurried_until: Time,
 }
 
 impl DelayedTrims {
     pub(super) fn push(&mut self, now: Time, oldest_kept: Revision) {
         self.waiting.push_back((oldest_kept, now.after(GRACE)));
+        if now < self.hurried_until {
+            self.check_at = now;
+        }
+    }
+
+    /// Ends all delays, because the disk lacks space. It is measured again before that ends.
+    pub(super) fn hurry(&mut self, now: Time) {
+        (self.check_at, self.hurried_until) = (now, now.after(HURRY));
     }
 
     /// Time for the next call of [`DelayedTrims::release`].
@@ -49,9 +62,9 @@ impl DelayedTrims {
         }
         self.check_at = now.after(CHECK_INTERVAL);
         let needed = oldest_needed(self.released).unwrap_or(Revision(u64::MAX));
-        let count = self
-            .waiting
-            .partition_point(|(oldest_kept, until)| *oldest_kept <= needed || *until <= now);
+        let count = self.waiting.partition_point(|(oldest_kept, until)| {
+            *oldest_kept <= needed || *until <= now || now < self.hurried_until
+        });
         self.released = self.waiting.drain(..count).next_back()?.0;
         Some(self.released)
     }
@@ -60,6 +73,16 @@ impl DelayedTrims {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_trim_waits_while_the_disk_lacks_space() {
+        let mut trims = DelayedTrims::default();
+        trims.hurry(Time(0));
+        for (at, released) in [(Time(1), Some(Revision(10))), (Time(0).after(HURRY), None)] {
+            trims.push(at, Revision(10));
+            assert_eq!(trims.release(at, |_| Some(Revision(1))), released);
+        }
+    }
 
     #[test]
     fn a_trim_waits_for_watches_until_its_grace_ends() {

@@ -210,6 +210,10 @@ impl Worker {
                 self.trimmer = trimmer;
                 self.trims.push(self.clock.now(), oldest_kept);
             }
+            Order::Hurry(revision) => {
+                self.hub.end_snapshots_before(revision, &mut self.output);
+                self.trims.hurry(self.clock.now());
+            }
             Order::EndAll(failure) => self.hub.end_all(&failure, &mut self.output),
             Order::Replaced(files, revision) => {
                 self.event_queue = self.event_queue.of_store(files.number);

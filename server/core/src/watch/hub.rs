@@ -291,6 +291,24 @@ impl Hub {
         }
     }
 
+    /// Ends the watches that read a snapshot from before `revision`, whose files take disk space (R130). Unstable: only for
+    /// the crates of raftkv.
+    #[doc(hidden)]
+    pub fn end_snapshots_before(&mut self, revision: Revision, out: &mut Output) {
+        let is_old = |id: &u64| {
+            let phase = self.watches.get(*id).map(|watch| &watch.phase);
+            matches!(phase, Some(Phase::Snapshot(snapshot)) if snapshot.at < revision)
+        };
+        for id in Vec::from_iter(self.watches.names().filter(is_old)) {
+            let message = "the disk is nearly full, so the initial snapshot of this watch was released; restart the watch";
+            self.end(
+                WatchId(id),
+                Some(Failure::new(ErrorCode::WatchTooSlow, message)),
+                out,
+            );
+        }
+    }
+
     /// Sends progress to watches without recent events, and releases snapshots that are not read.
     pub fn tick(&mut self, now: Time, out: &mut Output) {
         let mut notified = Vec::new();

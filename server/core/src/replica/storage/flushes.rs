@@ -498,6 +498,9 @@ impl FlushCycle {
             // Members need the new state soon, for example to choose the next leader.
             core.presences.tell_now();
         }
+        if core.space.is_low() || core.space.missing_bytes().is_some() {
+            out.push(Output::HurryWatches(core.store.revision()));
+        }
         if self.is_idle()
             && let Some(oldest) = oldest_beside_a_put(core, self.history.as_ref())
         {

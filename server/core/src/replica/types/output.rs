@@ -43,6 +43,8 @@ pub enum Output {
     BeginWatch(Box<WatchBegin>),
     /// End all watches with this error.
     EndWatches(Failure),
+    /// The disk lacks space: end the watches that hold a state from before this revision, and delay no trim for the others.
+    HurryWatches(Revision),
     /// Forward a request to the leader on the connection for forwarded requests; answered by
     /// `Input::Forwarded`.
     Forward {

@@ -252,6 +252,22 @@ fn a_state_that_nobody_reads_is_given_back() {
 }
 
 #[test]
+fn a_full_disk_ends_only_the_watches_with_an_outdated_snapshot() {
+    let mut world = world();
+    let watches = ["a", "b"].map(|key| {
+        world.set(key, "value");
+        let at = Revision(world.history.head);
+        world.begin(1, request(KeySpan::all()), Start::Snapshot(at))
+    });
+    let head = Revision(world.history.head);
+    world.act(|hub, _, out| hub.end_snapshots_before(head, out));
+    assert_eq!(
+        watches.map(|id| world.clients[&id].ended.is_some()),
+        [true, false]
+    );
+}
+
+#[test]
 fn ten_thousand_that_lag_together_cost_one_reading() {
     let mut world = world();
     let start = now_on(&world);

@@ -196,6 +196,7 @@ impl World {
             Output::Answer { token, response } => self.answer(id, token, response),
             Output::BeginWatch(begin) if self.visit_begins(id, begin.token) => {}
             Output::BeginWatch(begin) => self.begin_watch(id, *begin),
+            Output::HurryWatches(revision) => self.order(id, Order::Hurry(revision)),
             Output::EndWatches(failure) => self.order(id, Order::EndAll(failure)),
             Output::Forward {
                 token,

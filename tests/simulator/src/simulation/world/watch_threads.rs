@@ -33,6 +33,7 @@ pub(super) enum Order {
     MemtableFlushed(WatchName, u64),
     /// The connection of the watcher broke.
     Closed(WatchName),
+    Hurry(Revision),
     EndAll(Failure),
     /// A snapshot of this revision replaced the store.
     Replaced(Revision),
@@ -372,6 +373,7 @@ impl WatchThread {
             }
             Order::MemtableFlushed(name, bytes) => self.hub.written(connection(name), bytes),
             Order::Closed(name) => self.hub.closed(connection(name), out),
+            Order::Hurry(revision) => self.hub.end_snapshots_before(revision, out),
             Order::EndAll(failure) => self.hub.end_all(&failure, out),
             Order::Replaced(revision) => self.hub.jump(revision),
         }

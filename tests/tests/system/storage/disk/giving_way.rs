@@ -2,6 +2,10 @@
 //!
 //! Each test writes twice the size of the volume. `VOLUMES_WRITTEN=20` makes that ten times as much.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
 use raftkv_harness::{Cluster, Links, Reply, agent, eventually, get, incompressible, ok, post};
 use serde_json::{Value, json};
 
@@ -39,6 +43,30 @@ fn history_gives_way() {
     let history = metric("raftkv_history_bytes");
     assert!(history > 20e6, "history has only {history} bytes");
     assert!(metric("etcd_mvcc_db_total_size_in_bytes") > history * 0.8);
+}
+
+#[test]
+fn the_snapshot_of_a_slow_watch_gives_way() {
+    let Some((cluster, disk)) = node_with_defaults() else {
+        return;
+    };
+    let value = incompressible(VALUE_BYTES);
+    (0..500).for_each(|number| put(&cluster, &format!("key{number}"), &value));
+    let mut watch = TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).expect("a connection");
+    let request =
+        "GET /v1/watch?prefix=key&snapshot=true HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let opened = Instant::now();
+    watch.write_all(request.as_bytes()).expect("it is sent");
+    watch.read_exact(&mut [0; 1000]).expect("the first keys");
+    put(&cluster, "later", "v");
+    leave_mib(&disk, 10);
+    eventually("the watch ends", || {
+        cluster.node(0).metric("raftkv_watches") == Some(0.0)
+    });
+    assert!(
+        opened.elapsed() < Duration::from_secs(10),
+        "it has ended only because it was idle"
+    );
 }
 
 #[test]

@@ -137,6 +137,7 @@ impl World {
             | Output::LogWarning(_)
             | Output::ReleaseAside { .. }
             | Output::BeginWatch(_)
+            | Output::HurryWatches(_)
             | Output::EndWatches(_) => is_withheld = true,
             _ => {}
         }
