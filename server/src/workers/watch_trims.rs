@@ -38,7 +38,7 @@ impl DelayedTrims {
         }
     }
 
-    /// Ends all delays, because the disk lacks space. It is measured again before that ends.
+    /// Suspends all delays for [`HURRY`]. Each measurement that finds too little space renews that.
     pub(super) fn hurry(&mut self, now: Time) {
         (self.check_at, self.hurried_until) = (now, now.after(HURRY));
     }

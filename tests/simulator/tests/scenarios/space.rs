@@ -353,7 +353,7 @@ fn a_put_takes_only_the_history_that_it_needs_and_none_if_all_is_too_little() {
 #[test]
 fn history_gives_way_to_a_snapshot() {
     let (mut cluster, lagging) = lagging(20, 100_000);
-    // A script measures no space by itself, so the second attempt is the regular one.
+    // The node gets no new measurement of its free space, so it retries only after 30 s.
     cluster.run_for(Duration::from_secs(30));
     assert_catches_up(&mut cluster, lagging);
 }

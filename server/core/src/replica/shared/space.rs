@@ -158,7 +158,7 @@ struct Postponed {
 pub(crate) struct RoomForPuts {
     /// Size of the puts that fit at present.
     pub(crate) free_bytes: u64,
-    /// Size of the largest put that waits for more space.
+    /// Maximum size of a put that waits for space. Larger ones are refused.
     pub(crate) most_waiting_bytes: u64,
 }
 
@@ -476,8 +476,8 @@ impl Space {
         }
     }
 
-    /// Forgets a shortage if its put fits. Beside smaller puts that are accepted, it is also forgotten after a time of
-    /// refusals, because those puts make new history.
+    /// Ends a shortage if its put fits. While smaller puts are accepted, a shortage also expires, because those puts add
+    /// history that can be trimmed.
     pub(crate) fn review_shortage(&mut self, now: Time) {
         if let Some(room_bytes) = self.room_for_puts(0) {
             self.shortage.take_if(|shortage| {

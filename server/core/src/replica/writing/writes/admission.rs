@@ -91,7 +91,7 @@ impl Room {
             || (self.bytes == 0 && self.allowance >= LEAST_BURST_BYTES)
     }
 
-    /// Returns whether a put waits for disk space. One that has no hope of it passes, and is refused with the real cause.
+    /// Returns whether a put waits for disk space. A put that is too large to wait passes, and gets `no_space`.
     fn lacks_disk_for(&self, write: &WaitingWrite) -> bool {
         let bytes = memtable_bytes(write);
         let waits =

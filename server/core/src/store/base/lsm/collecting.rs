@@ -28,7 +28,7 @@ const SMALL: u64 = 8;
 const MANY_SMALL: usize = 16;
 /// On a tight disk, a collection is due if this fraction of the bytes is garbage.
 const GARBAGE_ON_A_TIGHT_DISK: u64 = 16;
-/// Garbage beyond this fraction of the free space is never too little: puts could be refused for it.
+/// The minimum garbage for a collection is at most this fraction of the free space, because puts may need that space.
 const GARBAGE_OF_FREE_SPACE: u64 = 8;
 /// A disk is tight below this multiple of the reserve of compactions. That is twice the reserve for puts.
 const RESERVES: u64 = 8;
