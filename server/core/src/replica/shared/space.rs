@@ -493,6 +493,11 @@ impl Space {
         (bytes > 0).then_some(bytes * WRITTEN_FOR_EACH)
     }
 
+    /// Returns whether this disk is nearly full, or a put waits for space on it.
+    pub(crate) fn is_short(&self) -> bool {
+        self.is_low() || self.missing_bytes().is_some()
+    }
+
     /// The size of the puts that leave the reserve free after `spent_bytes`.
     fn own_room(&self, spent_bytes: u64) -> u64 {
         let bytes = match self.reserve_bytes {

@@ -498,7 +498,7 @@ impl FlushCycle {
             // Members need the new state soon, for example to choose the next leader.
             core.presences.tell_now();
         }
-        if core.space.is_low() || core.space.missing_bytes().is_some() {
+        if core.space.is_short() {
             out.push(Output::HurryWatches(core.store.revision()));
         }
         if self.is_idle()
@@ -526,7 +526,7 @@ impl FlushCycle {
             log_tail_entries: 0,
             ..core.config.retention
         };
-        let (needs, retention) = if core.space.is_low() || core.space.missing_bytes().is_some() {
+        let (needs, retention) = if core.space.is_short() {
             (&[][..], none)
         } else {
             (needs, core.config.retention)
