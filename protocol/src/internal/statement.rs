@@ -53,6 +53,8 @@ pub struct Account {
     pub first_revision: Option<Revision>,
     /// The cluster to which it gives way, and the address of a node, as long as it hears that cluster.
     pub rival: Option<(ClusterId, Address)>,
+    /// Whether a majority of that cluster lists it.
+    pub is_claimed: bool,
     /// The members that it does not hear.
     pub misses: Vec<NodeId>,
 }

@@ -205,6 +205,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         has_written: true,
         first_revision: None,
         rival: None,
+        is_claimed: true,
         misses: vec![NodeId(7)],
     };
     let occasion = Occasion::Announces(presence);
@@ -215,7 +216,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     let encoded = sent(&message, KNOWN_FEATURES);
     assert_eq!(encoded[2], 11);
     assert!(
-        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x07"),
+        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07"),
         "{encoded:?}"
     );
     assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));

@@ -28,6 +28,22 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
     ),
     (
+        "lagging_node_sees_no_write",
+        "a member that has missed the first write stops a successor (R110)",
+    ),
+    (
+        "empty_peer_gets_no_answer",
+        "a grown cluster does not tell an empty member that it has a place (R84)",
+    ),
+    (
+        "successor_taken_for_a_drill",
+        "a predecessor that has won an empty member serves beside its successor (R110)",
+    ),
+    (
+        "claim_to_an_outdated_member_ignored",
+        "a losing cluster serves on if its shared node has missed a change of members (R111)",
+    ),
+    (
         "verdict_of_an_outdated_member_followed",
         "a process that has missed a move stops its serving cluster (R111)",
     ),

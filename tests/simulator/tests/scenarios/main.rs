@@ -32,6 +32,7 @@ mod relief;
 mod renewals;
 mod reservations;
 mod restoring;
+mod rivals;
 mod scrub;
 mod several_keys;
 mod sites;

@@ -1,20 +1,20 @@
-//! Who is who: former machines, other histories, successors, and the advice without a majority.
+//! Who is who: former machines, other histories, and the advice without a majority.
 
 use std::time::Duration;
 
 use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
-use raftkv_protocol::{BackupRequest, Consistency, ErrorCode, NodeId, Request, Revision};
+use raftkv_protocol::{Consistency, ErrorCode, NodeId, Revision};
 
-use super::cluster::{Cluster, Moves, address, code, command, config, found, get, name, put, put_with_ttl};
+use super::cluster::{Cluster, address, code, config, found, get, name, put};
 use super::members::{remove, transfer};
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
 
-const WHILE: Duration = Duration::from_secs(12);
+pub(super) const WHILE: Duration = Duration::from_secs(12);
 
 /// A cluster on the first `size` machines, and spare machines with the same flags.
-fn site(size: usize, spares: usize, seed: u64) -> Cluster {
+pub(super) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
     let listed: Vec<usize> = (1..=size).collect();
     let mut cluster = Cluster::new(
         (1..=size + spares)
@@ -27,18 +27,18 @@ fn site(size: usize, spares: usize, seed: u64) -> Cluster {
     cluster
 }
 
-fn is_ready(cluster: &Cluster, machine: usize) -> bool {
+pub(super) fn is_ready(cluster: &Cluster, machine: usize) -> bool {
     cluster.node(machine).status(cluster.now).ready
 }
 
-fn wait_for(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
+pub(super) fn wait_for(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
     let machines = Vec::from_iter(machines);
     cluster.run_until("they are ready", |cluster| {
         machines.iter().all(|machine| is_ready(cluster, *machine))
     });
 }
 
-fn problem(cluster: &Cluster, machine: usize) -> String {
+pub(super) fn problem(cluster: &Cluster, machine: usize) -> String {
     cluster
         .node(machine)
         .status(cluster.now)
@@ -46,27 +46,23 @@ fn problem(cluster: &Cluster, machine: usize) -> String {
         .unwrap_or_default()
 }
 
-fn write(cluster: &mut Cluster, machine: usize, key: &str) {
+pub(super) fn write(cluster: &mut Cluster, machine: usize, key: &str) {
     cluster.call(machine, put(key, "v")).outcome.unwrap();
 }
 
-fn has(cluster: &mut Cluster, machine: usize, key: &str) -> bool {
+pub(super) fn has(cluster: &mut Cluster, machine: usize, key: &str) -> bool {
     found(&cluster.call(machine, get(key, Consistency::Linearizable))).is_some()
 }
 
-fn has_stopped(cluster: &Cluster, machine: usize) -> bool {
-    problem(cluster, machine).contains("This cluster has stopped")
-}
-
 /// Gives a machine other peers; it keeps its name and its identity.
-fn list(cluster: &mut Cluster, machine: usize, listed: &[usize]) {
+pub(super) fn list(cluster: &mut Cluster, machine: usize, listed: &[usize]) {
     let mut flags: NodeConfig = cluster.settings(machine).clone();
     flags.introduction.peers = config(1, listed).introduction.peers;
     cluster.reconfigure(machine, flags);
 }
 
 /// Copies the stopped node3 to the fourth machine, and runs until these members have stored its address.
-fn move_node3(cluster: &mut Cluster, members: &[usize]) {
+pub(super) fn move_node3(cluster: &mut Cluster, members: &[usize]) {
     cluster.kill(2);
     cluster.copy_directory(2, 3);
     list(cluster, 3, &[]);
@@ -208,6 +204,33 @@ fn r108_a_node_that_heard_nobody_at_its_new_address_can_return() {
     cluster.kill(3);
     cluster.start(2);
     wait_for(&mut cluster, 0..3);
+}
+
+#[test]
+fn a_node_can_move_to_an_address_at_which_its_copy_has_run() {
+    let mut cluster = site(3, 1, 16);
+    cluster.copy_directory(2, 3);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(problem(&cluster, 3).contains("copy"));
+    cluster.wipe(3);
+    write(&mut cluster, 2, "later");
+    move_node3(&mut cluster, &[0, 1]);
+}
+
+#[test]
+fn r108_a_node_rejoins_although_it_joins_through_a_former_machine() {
+    let mut cluster = site(3, 1, 24);
+    move_node3(&mut cluster, &[0, 1]);
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    cluster.wipe(0);
+    list(&mut cluster, 0, &[]);
+    let mut flags = cluster.settings(0).clone();
+    flags.join = Some(address(3));
+    cluster.reconfigure(0, flags);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
 }
 
 #[test]
@@ -396,282 +419,6 @@ fn r112_the_advice_names_both_histories_and_empties_no_node() {
     assert!(advice.contains("data directories of node1 (entry"), "{advice}");
     assert!(advice.contains(") and node3 (entry"), "{advice}");
     assert!(problem(&cluster, 1).contains("If it does not, empty no node"));
-}
-
-/// Loses all of three nodes, and recovers the first alone.
-fn recovered(seed: u64, listed: &[usize]) -> Cluster {
-    let mut cluster = site(3, 0, seed);
-    let former = cluster.remains(0).membership;
-    (0..3).for_each(|machine| cluster.kill(machine));
-    cluster.restore_from(0, None, &former);
-    list(&mut cluster, 0, &[]);
-    cluster.start(0);
-    wait_for(&mut cluster, [0]);
-    cluster.kill(0);
-    list(&mut cluster, 0, listed);
-    cluster.start(0);
-    wait_for(&mut cluster, [0]);
-    cluster
-}
-
-#[test]
-fn r110_a_successor_with_a_write_stops_its_predecessor_for_good() {
-    for listed in [&[][..], &[1, 2, 3]] {
-        let mut cluster = recovered(5, listed);
-        write(&mut cluster, 0, "new");
-        (1..3).for_each(|machine| cluster.start(machine));
-        cluster.run_for(WHILE);
-        assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
-        (0..3).for_each(|machine| cluster.kill(machine));
-        (1..3).for_each(|machine| cluster.start(machine));
-        cluster.run_for(WHILE);
-        assert!(has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
-        (1..3).for_each(|machine| cluster.release(machine));
-        (1..3).for_each(|machine| cluster.start(machine));
-        wait_for(&mut cluster, 1..3);
-    }
-}
-
-#[test]
-fn r110_a_successor_without_a_write_gives_way_to_a_live_majority() {
-    let mut cluster = recovered(6, &[]);
-    (1..3).for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE);
-    assert!(has_stopped(&cluster, 0) && problem(&cluster, 0).contains("may have inherited"));
-    write(&mut cluster, 1, "old");
-}
-
-#[test]
-fn r110_an_expiry_is_no_write_of_the_successor() {
-    meet_the_predecessor_after_an_expiry(|_| {});
-}
-
-#[test]
-fn r110_an_expiry_is_no_write_after_a_flush_and_a_restart() {
-    meet_the_predecessor_after_an_expiry(|cluster| {
-        // A backup begins with a flush.
-        cluster
-            .call(0, Request::Backup(BackupRequest::Begin))
-            .outcome
-            .unwrap();
-        cluster.kill(0);
-        cluster.start(0);
-        wait_for(cluster, [0]);
-    });
-}
-
-fn meet_the_predecessor_after_an_expiry(meanwhile: fn(&mut Cluster)) {
-    let mut cluster = site(3, 0, 12);
-    let former = cluster.remains(0).membership;
-    (0..3).for_each(|machine| cluster.kill(machine));
-    cluster.restore_with(0, None, &former, &command(put_with_ttl("lock", "v", Some(5000))));
-    list(&mut cluster, 0, &[]);
-    cluster.start(0);
-    wait_for(&mut cluster, [0]);
-    assert!(has(&mut cluster, 0, "lock"));
-    cluster.run_for(WHILE * 2);
-    assert!(!has(&mut cluster, 0, "lock"));
-    meanwhile(&mut cluster);
-    (1..3).for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE);
-    assert!(has_stopped(&cluster, 0));
-    write(&mut cluster, 1, "old");
-}
-
-#[test]
-fn r110_a_drill_at_another_address_stops_nothing() {
-    let mut cluster = site(3, 1, 7);
-    let production = cluster.remains(0).membership;
-    cluster.restore_from(3, Some(1), &production);
-    list(&mut cluster, 3, &[]);
-    cluster.start(3);
-    wait_for(&mut cluster, [3]);
-    write(&mut cluster, 3, "drill");
-    cluster.kill(3);
-    list(&mut cluster, 3, &[1, 2, 3, 4]);
-    cluster.start(3);
-    cluster.run_for(WHILE);
-    assert!((0..3).all(|machine| is_ready(&cluster, machine)));
-}
-
-/// Makes these machines node1 to node3 of one list of peers.
-fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
-    let places = [0, 1, 2].map(|place| (name(place + 1), address(machines[place] + 1)));
-    for (machine, (own, _)) in machines.into_iter().zip(&places) {
-        let mut flags = cluster.settings(machine).clone();
-        (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
-        cluster.reconfigure(machine, flags);
-    }
-}
-
-#[test]
-fn r110_an_empty_member_of_a_successor_does_not_join_the_predecessor() {
-    let mut cluster = site(3, 2, 18);
-    let former = cluster.remains(0).membership;
-    (0..3).for_each(|machine| cluster.kill(machine));
-    give_names(&mut cluster, [0, 3, 4]);
-    cluster.restore_from(0, None, &former);
-    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, [0, 3, 4]);
-    write(&mut cluster, 0, "new");
-    cluster.run_for(WHILE);
-    cluster.wipe(0);
-    // Only the predecessor has a majority at first, and its answers arrive last.
-    cluster.set_delays(|from, to| Duration::from_millis(if [from, to].contains(&1) { 10 } else { 1 }));
-    cluster.kill(4);
-    (1..3).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 1..3);
-    for machine in [0, 4] {
-        cluster.start(machine);
-        cluster.run_for(WHILE);
-    }
-    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
-}
-
-#[test]
-fn r111_a_member_that_has_missed_a_move_stops_nobody_else() {
-    let mut cluster = site(3, 1, 17);
-    let production = cluster.remains(0).membership;
-    cluster.kill(1);
-    move_node3(&mut cluster, &[0]);
-    // A drill uses the former machine, which the second node still takes for a member.
-    cluster.restore_from(2, Some(1), &production);
-    list(&mut cluster, 2, &[]);
-    cluster.start(2);
-    wait_for(&mut cluster, [2]);
-    write(&mut cluster, 2, "drill");
-    [0, 3].into_iter().for_each(|machine| cluster.kill(machine));
-    cluster.start(1);
-    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 1));
-    [0, 3].into_iter().for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE);
-    write(&mut cluster, 0, "production");
-    assert!(is_ready(&cluster, 3));
-}
-
-#[test]
-fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
-    let mut cluster = site(3, 3, 13);
-    let production = cluster.remains(0).membership;
-    // The drill has the names of production, and its node3 is on the machine that `move_node3` uses.
-    give_names(&mut cluster, [4, 5, 3]);
-    cluster.restore_from(4, Some(1), &production);
-    (3..6).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 3..6);
-    write(&mut cluster, 4, "drill");
-    cluster.wipe(3);
-    move_node3(&mut cluster, &[0, 1]);
-    cluster.run_for(WHILE);
-    assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
-
-    // The moved node loses its disk, and starts before its peers.
-    (0..2).for_each(|machine| cluster.kill(machine));
-    cluster.wipe(3);
-    list(&mut cluster, 3, &[1, 2]);
-    cluster.start(3);
-    cluster.run_for(WHILE);
-    assert!(!cluster.is_formed(3));
-    (0..2).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, [0, 1, 3]);
-    assert!(!has(&mut cluster, 3, "drill"));
-}
-
-#[test]
-fn r110_a_recovery_that_the_operator_has_given_up_stops_nothing() {
-    for listed in [&[][..], &[1, 2, 3]] {
-        let mut cluster = recovered(14, listed);
-        write(&mut cluster, 0, "mistake");
-        (1..3).for_each(|machine| cluster.start(machine));
-        cluster.run_for(WHILE);
-        cluster.kill(0);
-        let abandoned = cluster.files(0);
-        cluster.wipe(0);
-        list(&mut cluster, 0, &[1, 2, 3]);
-        (1..3).for_each(|machine| cluster.release(machine));
-        (0..3).for_each(|machine| cluster.start(machine));
-        wait_for(&mut cluster, 0..3);
-        cluster.run_for(WHILE);
-        cluster.put_files(0, abandoned);
-        list(&mut cluster, 0, listed);
-        cluster.start(0);
-        cluster.run_for(WHILE);
-        assert!(!is_ready(&cluster, 0));
-        write(&mut cluster, 1, "kept");
-    }
-}
-
-#[test]
-fn r110_a_change_of_users_or_leases_is_a_write_of_the_successor() {
-    let changes: [fn(&mut Cluster); 2] = [super::login_key::enable_users, |cluster| {
-        let grant = raftkv_protocol::Command::GrantLease {
-            id: None,
-            ttl_ms: 1000,
-        };
-        cluster.call(0, super::tenure::write(&grant)).outcome.unwrap();
-    }];
-    for change in changes {
-        let mut cluster = recovered(15, &[]);
-        change(&mut cluster);
-        // The node flushes when it is idle.
-        cluster.run_for(Duration::from_secs(300));
-        cluster.start(0);
-        (1..3).for_each(|machine| cluster.start(machine));
-        cluster.run_for(WHILE);
-        assert!(is_ready(&cluster, 0) && has_stopped(&cluster, 1));
-    }
-}
-
-#[test]
-fn a_node_can_move_to_an_address_at_which_its_copy_has_run() {
-    let mut cluster = site(3, 1, 16);
-    cluster.copy_directory(2, 3);
-    cluster.start(3);
-    cluster.run_for(WHILE);
-    assert!(problem(&cluster, 3).contains("copy"));
-    cluster.wipe(3);
-    write(&mut cluster, 2, "later");
-    move_node3(&mut cluster, &[0, 1]);
-}
-
-/// Loses the first `wiped` of the machines, and founds a cluster of them and the last machine.
-fn rebuilt(size: usize, wiped: usize, seed: u64) -> Cluster {
-    let mut cluster = site(size, 1, seed);
-    (0..size).for_each(|machine| cluster.kill(machine));
-    let founders: Vec<usize> = (0..wiped).chain([size]).collect();
-    let listed: Vec<usize> = founders.iter().map(|machine| machine + 1).collect();
-    for machine in &founders {
-        cluster.wipe(*machine);
-        list(&mut cluster, *machine, &listed);
-        cluster.start(*machine);
-    }
-    wait_for(&mut cluster, founders);
-    write(&mut cluster, 0, "new");
-    cluster
-}
-
-#[test]
-fn r102_a_minority_does_not_stop_a_cluster_of_several_founders() {
-    let mut cluster = rebuilt(3, 2, 8);
-    cluster.start(2);
-    cluster.run_for(WHILE);
-    assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
-}
-
-#[test]
-fn r111_a_cluster_stops_as_a_whole_and_a_late_verdict_does_not_stop_it_again() {
-    let mut cluster = rebuilt(5, 2, 9);
-    (2..5).for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE);
-    assert!(
-        [0, 1, 5]
-            .into_iter()
-            .all(|machine| has_stopped(&cluster, machine))
-    );
-    (0..6).for_each(|machine| cluster.kill(machine));
-    [1, 5].into_iter().for_each(|machine| cluster.release(machine));
-    [0, 1, 5].into_iter().for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE);
-    assert!(has(&mut cluster, 1, "new") && has_stopped(&cluster, 0));
 }
 
 #[test]

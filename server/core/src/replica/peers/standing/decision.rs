@@ -29,6 +29,7 @@ use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeName};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
+use super::ALIVE;
 use super::rivals::{OwnLog, Rival, rival, yields};
 use super::statements::{Introduced, Said, Statements};
 use crate::replica::shared::members::others;
@@ -129,6 +130,42 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
         true => Standing::Found(members),
         false => Standing::Wait(Obstacle::NotFirst(own.node.name.clone())),
     }
+}
+
+/// The newest list of the running cluster in which a node without a log asks for its place. Of several, that is the one of its
+/// files or flags, and then a successor (R110). `joined` has the addresses through which it joins.
+pub(super) fn home<'a>(
+    node: &Introduction,
+    (of_files, joined): (Option<ClusterId>, &[Address]),
+    statements: &'a Statements,
+    now: Time,
+) -> Option<&'a Introduced> {
+    let is_peer = |member: &Member| others(node).any(|(_, address)| *address == member.address);
+    // A restored cluster without any listed peer is a drill that has used this machine.
+    let is_drill = |list: &Introduced| {
+        !list.predecessors.is_empty() && others(node).next().is_some() && !list.members().iter().any(is_peer)
+    };
+    let running = || {
+        statements.lists().filter(|(list, _)| {
+            let is_meant = joined.contains(&list.node.address)
+                || (list.has_place_of(node) && (!is_drill(list) || mutant("empty_node_joins_a_drill")));
+            is_meant && now.since(list.at) < ALIVE
+        })
+    };
+    let (_, preferred) = running().max_by_key(|(list, formed)| {
+        let at = &list.node.address;
+        let is_named = of_files == Some(formed.cluster) || joined.contains(at) || is_listed(node, at);
+        (
+            is_named,
+            list.has_place_of(node),
+            list.predecessors.len(),
+            formed.cluster.0,
+        )
+    })?;
+    let of_it = running().filter(|(list, formed)| {
+        list.has_place_of(node) && (formed.cluster == preferred.cluster || mutant("rejoin_with_any_cluster"))
+    });
+    of_it.map(|(list, _)| list).max_by_key(|list| list.at)
 }
 
 /// The first of the obstacles in their order.

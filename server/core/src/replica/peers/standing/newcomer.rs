@@ -22,8 +22,8 @@ use raftkv_raft::simulation::{mark, planted};
 
 use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
-use super::decision::{Obstacle, Own, Peer, Stance, Standing, decide, is_listed, lists};
-use super::statements::Statements;
+use super::decision::{Obstacle, Own, Peer, Stance, Standing, decide, home, is_listed, lists};
+use super::statements::{Said, Statements};
 use super::{CALL_INTERVAL, Logged, PATIENCE, REPEAT_INTERVAL, send, send_version};
 use crate::replica::shared::members::others;
 use crate::replica::shared::outbox::Outbox;
@@ -114,6 +114,17 @@ impl Newcomer {
         decide(&self.own(), &self.statements, now)
     }
 
+    /// The cluster of its files, and the addresses through which it joins.
+    fn hints(&self) -> (Option<ClusterId>, &[Address]) {
+        let of_files = self.rejoining.remains().map(|remains| remains.membership.cluster);
+        (of_files, self.join.as_deref().unwrap_or_default())
+    }
+
+    fn follow_place(&mut self, now: Time) {
+        let home = home(&self.ours, self.hints(), &self.statements, now);
+        self.rejoining.poll(now, &self.ours, &self.statements, home);
+    }
+
     /// Handles an input. Returns the first entry of the log if a member has let this node in.
     pub(crate) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Option<Bootstrapped> {
         match self.statements.hear(now, input)? {
@@ -164,7 +175,11 @@ impl Newcomer {
             self.standing(now),
             Standing::Join | Standing::Wait(Obstacle::Foreign(..) | Obstacle::Ahead(_))
         );
-        let is_alone = now >= self.patient_until && self.contact(now).is_none();
+        let contact = self
+            .contact(now)
+            .and_then(|(list, _)| self.statements.last_at(&list.node.address));
+        let has_stopped = |said: &Said| matches!(said.condition(), Some(Condition::Stopped(_)));
+        let is_alone = now >= self.patient_until && contact.is_none_or(has_stopped);
         let is_its_cluster = self.rejoining.may_repair && (self.rejoining.cause().is_some() || is_alone);
         if is_its_cluster || (may_found && !is_listed(&self.ours, caller)) {
             self.request_to_join(caller, out);
@@ -205,7 +220,7 @@ impl Newcomer {
         if is_meant || (is_known && !is_unused) {
             self.await_members(now, theirs, &formed.members);
         }
-        self.rejoining.poll(now, &self.ours, &self.statements);
+        self.follow_place(now);
         if self.join.is_some() || is_unused {
             return;
         }
@@ -250,7 +265,7 @@ impl Newcomer {
         out: &mut Outbox,
     ) -> Option<Bootstrapped> {
         self.polled_at = now;
-        self.rejoining.poll(now, &self.ours, &self.statements);
+        self.follow_place(now);
         if now >= self.next_introduction {
             let jittered = REPEAT_INTERVAL * rng.u32(750..=1250) / 1000;
             // A founder listens only for a short time, and must hear of these files in it.
@@ -276,8 +291,8 @@ impl Newcomer {
     }
 
     fn repeat_requests(&self, now: Time, out: &mut Outbox) {
-        let flags = (&self.ours, self.join.as_deref().unwrap_or_default());
-        for (member, request) in self.rejoining.requests(now, flags, &self.statements) {
+        let home = home(&self.ours, self.hints(), &self.statements, now);
+        for (member, request) in self.rejoining.requests(&self.ours, home) {
             self.report_version(member, out);
             out.send(member, request);
         }
@@ -318,6 +333,7 @@ impl Newcomer {
             has_written: false,
             first_revision: None,
             rival: None,
+            is_claimed: false,
             misses: Vec::new(),
         };
         let occasion = Occasion::AsksToJoin(introduction);

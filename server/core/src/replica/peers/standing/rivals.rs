@@ -3,15 +3,15 @@
 //! | a cluster gives way to | because |
 //! |---|---|
 //! | its successor at the place of a member, if that has accepted a write | an operator has declared this cluster dead (R110) |
-//! | a majority that lists one of its nodes, unless it is the predecessor or the written successor of that | the other cluster can accept writes |
+//! | a majority that lists one of its nodes, unless that is a drill, or the predecessor of a cluster with a write | the other cluster can accept writes |
 //! | a single such member, if one node has founded it within the last hour | the founder may have lost its disk |
-//! | the cluster to which one of its members gives way at present, unless that has missed a change of members | it stops as a whole (R111) |
+//! | the cluster to which one of its members gives way at present, unless that may defend an address which the cluster has left | it stops as a whole (R111) |
 
-use raftkv_protocol::internal::{Condition, StopCause};
 use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
+use super::decision::is_listed;
 use super::statements::{Introduced, Said, Statements, has_place};
 use crate::membership::Membership;
 
@@ -29,6 +29,8 @@ pub(super) struct OwnLog<'a> {
     pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
     pub(super) has_written: Option<bool>,
+    /// Whether its first members had one with the name and the address of this node.
+    pub(super) had_this_place_first: bool,
     /// Whether this node has founded it alone, a short time ago.
     pub(super) is_young: bool,
 }
@@ -45,6 +47,8 @@ pub(super) struct Rival {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ground {
     Successor,
+    /// A majority of a successor lists this node.
+    SuccessorHere,
     /// A majority of a predecessor runs, and this cluster has no write.
     Predecessor,
     Majority,
@@ -80,14 +84,13 @@ fn has_replaced(members: &[Member], node: &Introduction, predecessors: &[NodeId]
 
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
 pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
-    let has_stopped = said.condition() == Some(Condition::Stopped(StopCause::GaveWay));
     let will_stop = said.account.is_some() && list.has_place_of(node);
     planted!("successor_gives_way_to_the_dead" => return false);
     let is_recovered = own.origin == Some(own.members.cluster.0);
     let is_overruled = is_recovered && has_replaced(list.members(), node, &own.predecessors);
     own.has_written != Some(false)
         && has_any(list.members(), &own.predecessors)
-        && (has_stopped || will_stop)
+        && (said.has_given_way() || will_stop)
         && !is_overruled
 }
 
@@ -105,11 +108,17 @@ pub(super) fn rival(
         })
     };
     let is_successor = |list: &Introduced| has_any(&own.members.members, &list.predecessors);
-    // A successor that is in the place of no member is a drill, even if this node has come to one of its machines.
-    let is_drill = |list| is_successor(list) && !mutant("drill_claims_a_member");
+    let is_in_use =
+        |said: &Said| said.account.as_ref().is_some_and(|its| its.has_written) && !said.has_given_way();
+    // A successor can list this node because it has inherited the place, or because the node has come to a machine of a drill.
+    let is_inherited = |address| own.had_this_place_first || is_listed(node, address);
+    let is_drill = |address, said, list| {
+        let is_heir = is_in_use(said) && is_inherited(address) && !mutant("successor_taken_for_a_drill");
+        is_successor(list) && !is_heir && !mutant("drill_claims_a_member")
+    };
     let claims = || {
-        strangers().filter(|(.., said, list)| {
-            list.has_place_of(node) && !is_drill(list) && !yields(node, own, said, list)
+        strangers().filter(|(_, address, said, list)| {
+            list.has_place_of(node) && !is_drill(address, said, list) && !yields(node, own, said, list)
         })
     };
     let has_majority = |cluster: ClusterId, list: &Introduced| {
@@ -120,8 +129,6 @@ pub(super) fn rival(
         voters.clone().filter(agrees).count() * 2 > voters.count()
     };
     let successor = strangers().find(|(cluster, address, said, list)| {
-        let is_in_use = said.account.as_ref().is_some_and(|account| account.has_written)
-            && said.condition() != Some(Condition::Stopped(StopCause::GaveWay));
         let is_in_place =
             has_place(&own.members.members, &said.name, address) || mutant("drill_stops_its_original");
         let is_recovered = list
@@ -129,7 +136,7 @@ pub(super) fn rival(
             .as_ref()
             .is_some_and(|restore| restore.origin == cluster.0);
         let is_overruled = is_recovered && has_replaced(&own.members.members, &list.node, &list.predecessors);
-        is_in_use && is_in_place && is_successor(list) && !is_overruled
+        is_in_use(said) && is_in_place && is_successor(list) && !is_overruled
     });
     planted!("predecessor_serves_on" => let successor = None);
     let majority = || claims().find(|(cluster, .., list)| has_majority(*cluster, list));
@@ -142,22 +149,26 @@ pub(super) fn rival(
             address: address.clone(),
             ground: match ground {
                 Ground::Majority if has_any(list.members(), &own.predecessors) => Ground::Predecessor,
+                Ground::Majority if is_successor(list) => Ground::SuccessorHere,
                 ground => ground,
             },
         });
     planted!("cluster_gives_way_in_part" => return heard);
     heard.or_else(|| {
-        let is_fellow = |said: &&Said| {
-            // An outdated process defends addresses that the cluster may have left.
+        let is_fellow = |(address, said): &(&Address, &Said)| {
+            // An outdated process defends addresses that the cluster may have left, so only a claim to its own counts.
             let is_current = said
                 .residence()
                 .is_some_and(|seen| seen.entry >= own.members_entry);
+            let is_claimed = said.account.as_ref().is_some_and(|account| account.is_claimed)
+                && has_place(&own.members.members, &said.name, address)
+                && !mutant("claim_to_an_outdated_member_ignored");
             said.cluster == Some(own.members.cluster)
                 && has_any(&own.members.members, &[said.identity])
-                && (is_current || mutant("verdict_of_an_outdated_member_followed"))
+                && (is_current || is_claimed || mutant("verdict_of_an_outdated_member_followed"))
         };
-        let mut fellows = statements.fresh(now).map(|(_, said)| said).filter(is_fellow);
-        let (cluster, address) = fellows.find_map(|said| said.account.as_ref()?.rival.clone())?;
+        let mut fellows = statements.fresh(now).filter(is_fellow);
+        let (cluster, address) = fellows.find_map(|(_, said)| said.account.as_ref()?.rival.clone())?;
         Some(Rival {
             cluster,
             address,
@@ -171,12 +182,12 @@ impl Rival {
     pub(super) fn explanation(&self, node: &Introduction) -> String {
         let (Rival { cluster, address, .. }, name) = (self, &node.name);
         let evidence = match self.ground {
-            Ground::Successor => format!(
+            Ground::Successor | Ground::SuccessorHere => format!(
                 "cluster {cluster} at {address} was recovered or restored from this cluster, and has accepted writes"
             ),
             Ground::Predecessor => format!(
-                "this cluster was recovered or restored, and a majority of the former cluster {cluster} runs, so both \
-                 could accept writes. That one lacks the writes of an earlier recovery, which this one may have inherited"
+                "this cluster has accepted no write since its recovery or restore, and a majority of the former cluster \
+                 {cluster} runs. If this was a second recovery, that cluster lacks the writes between the two"
             ),
             Ground::Majority | Ground::OneMember => format!(
                 "cluster {cluster} lists {name} as a member at this address, but this node belongs to another cluster, so \
@@ -189,15 +200,16 @@ impl Rival {
             }
         };
         let verb = match self.ground {
-            Ground::Predecessor | Ground::Majority | Ground::OneMember => "replace",
             Ground::Successor | Ground::Fellow => "add",
+            Ground::SuccessorHere | Ground::Predecessor | Ground::Majority | Ground::OneMember => "replace",
         };
         format!(
             "{evidence}. This cluster has stopped, and keeps its files. To keep its data, stop that cluster, stop all nodes \
-             of this one, delete the file `stopped` in each data directory, and start them. To keep that cluster, start \
-             this node with its data directory from there. If it has none, move this one away, start the node with --join \
-             {address} and run: kvctl --endpoints {address} member {verb} {name}. If the other members still serve, only \
-             this node was outdated: stop it and that cluster, delete its file `stopped`, and start it"
+             of this one, delete the file `stopped` in each data directory, and start them. To keep that cluster, switch \
+             this machine off if that cluster runs a {name} of its own. Otherwise start this node with its data directory \
+             from there. If it has none, move this one away, start the node with --join {address} and run: kvctl \
+             --endpoints {address} member {verb} {name}. If the other members still serve, only this node was outdated: \
+             stop it and that cluster, delete its file `stopped`, and start it"
         )
     }
 }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::internal::{Account, Condition, Message, NodeMessage, Occasion, Residence, Restore};
+use raftkv_protocol::internal::{
+    Account, Condition, Message, NodeMessage, Occasion, Residence, Restore, StopCause,
+};
 use raftkv_protocol::{
     Address, ClusterId, ClusterVersion, FormedIn, Introduction, Member, MembershipMessage, NodeId, NodeName,
     PeerMessage, RejoinMessage, VersionMessage,
@@ -73,6 +75,10 @@ impl Said {
 
     pub(super) fn condition(&self) -> Option<Condition> {
         self.account.as_ref().map(|account| account.condition)
+    }
+
+    pub(super) fn has_given_way(&self) -> bool {
+        self.condition() == Some(Condition::Stopped(StopCause::GaveWay))
     }
 }
 

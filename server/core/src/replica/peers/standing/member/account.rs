@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Residence, Statement, StopCause};
-use raftkv_protocol::{Address, FormedIn, Introduction, NodeId, Presence};
+use raftkv_protocol::{Address, FormedIn, Introduction, Member, NodeId, Presence};
+use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, Index, Time};
 
 use super::super::census::{Adviser, Census};
 use super::super::decision::Own;
 use super::super::rivals::{Ground, OwnLog};
+use super::super::statements::has_place;
 use crate::membership::Membership;
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
-use crate::replica::shared::members::is_only_voter;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::{MAX_ADDRESSES, Part, lease_drift_ppm};
 use crate::replica::{Origin, Warning, WarningKind};
@@ -93,6 +94,7 @@ impl Peers {
             .rival
             .as_ref()
             .filter(|rival| rival.ground != Ground::Fellow);
+        let claims = [Ground::SuccessorHere, Ground::Predecessor, Ground::Majority];
         let account = Account {
             cluster: core.members.current().cluster,
             last: pair(core.raft.last()),
@@ -103,48 +105,56 @@ impl Peers {
             },
             residence: core.residence(core.config.introduction.identity, core.raft.last().index),
             term_start: core.raft.term_start().map(pair),
-            has_written: self.has_written(core) == Some(true),
+            has_written: self.has_written(core),
             first_revision: self.member.restoring.first_revision(),
             rival: rival.map(|rival| (rival.cluster, rival.address.clone())),
+            is_claimed: rival.is_some_and(|rival| claims.contains(&rival.ground)),
             misses: self.member.misses.clone(),
         };
         let statement = Box::new(Statement { occasion, account });
         out.send(to, NodeMessage::Statement(statement));
     }
 
-    /// Returns whether the cluster has accepted a write since its recovery or restore; `None`: this node may lack it.
-    fn has_written(&self, core: &Core) -> Option<bool> {
-        if self.member.restoring.is_unused() {
-            return Some(false);
-        }
-        let (members, itself) = (core.members.current(), core.config.introduction.identity);
-        let accounts = || self.statements.accounts_of(members.cluster);
+    /// Returns whether the cluster is known to have accepted a write since its recovery or restore.
+    fn has_written(&self, core: &Core) -> bool {
+        let restoring = &self.member.restoring;
+        let accounts = || self.statements.accounts_of(core.members.current().cluster);
         let told = || accounts().find_map(|account| account.first_revision);
-        let first = self.member.restoring.first_revision().or_else(told);
-        let first = first.map(|first| self.member.restoring.past_expiries(first));
         // A cluster that has outlived its first node is in use.
-        let Some(first) = first.filter(|first| core.store.revision() <= *first) else {
-            return Some(true);
+        let first = restoring.first_revision().or_else(told);
+        !restoring.is_unused()
+            && (first.is_none_or(|first| core.store.revision() > restoring.past_expiries(first))
+                || accounts().any(|account| account.first_revision.is_some() && account.has_written))
+    }
+
+    /// Returns whether this node has applied every committed entry. As in an election, no log of a majority may be newer.
+    fn is_up_to_date(&self, core: &Core, now: Time) -> bool {
+        let (members, last) = (core.members.current(), core.raft.last());
+        let is_not_ahead = |voter: &&Member| {
+            let said = self.statements.at(now, &voter.address);
+            let account =
+                said.and_then(|said| said.account.as_ref().filter(|_| said.identity == voter.identity));
+            voter.identity == core.config.introduction.identity
+                || account.is_some_and(|account| account.last <= (last.term.0, last.index.get()))
+                || mutant("lagging_node_sees_no_write")
         };
-        if accounts().any(|account| account.first_revision.is_some() && account.has_written) {
-            return Some(true);
-        }
-        let is_current = core.store.revision() == first
-            && core.applied() == core.raft.last().index
-            && (core.raft.leader().is_some() || is_only_voter(members, itself));
-        is_current.then_some(false)
+        let voters = members.members.iter().filter(|member| member.voter);
+        core.applied() == last.index
+            && members.outgoing.is_none()
+            && voters.clone().filter(is_not_ahead).count() * 2 > voters.count()
     }
 
     /// The facts on which the decision about this node depends.
     pub(super) fn own<'a>(&'a self, core: &'a Core, now: Time) -> Own<'a> {
         let restoring = &self.member.restoring;
-        let has_founded_alone = core.first_members().is_some_and(|first| {
+        let (first, ours) = (core.first_members(), &core.config.introduction);
+        let has_founded_alone = first.as_ref().is_some_and(|first| {
             first.removed.is_empty() && first.members.len() == 1 && first.member(core.raft.id()).is_some()
         });
         // A node that has stopped only follows its rival.
         let is_stopped = core.presences.stop().is_some();
         Own {
-            node: &core.config.introduction,
+            node: ours,
             joins: core.config.join.is_some(),
             peers: if is_stopped { &[] } else { &restoring.peers },
             listening_until: restoring.listening_until,
@@ -154,7 +164,12 @@ impl Peers {
                 members: core.members.current(),
                 members_entry: core.members.entry_as_of(core.raft.last().index),
                 predecessors: core.predecessors(),
-                has_written: self.has_written(core),
+                has_written: match self.has_written(core) {
+                    true => Some(true),
+                    false => (restoring.is_unused() || self.is_up_to_date(core, now)).then_some(false),
+                },
+                had_this_place_first: first
+                    .is_some_and(|first| has_place(&first.members, &ours.name, &ours.address)),
                 is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,
             }),
         }

@@ -11,7 +11,7 @@ use raftkv_protocol::{
     Address, Admission, Bootstrap, Introduction, JoinRequest, JoinRequestPath, MembershipMessage,
     MembershipStatus, MembershipStatusReply, NodeId, NodeName, PeerMessage, VersionMessage,
 };
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::super::decision::lists;
@@ -115,7 +115,9 @@ impl Peers {
 
     /// Handles the introduction of a node without a log.
     pub(super) fn meet_newcomer(&mut self, core: &Core, now: Time, theirs: &Introduction, out: &mut Outbox) {
-        let is_wanted = !core.is_member(theirs.identity) && self.is_wanted_peer(core, theirs);
+        let is_free =
+            core.members.current().named(&theirs.name).is_none() || mutant("empty_peer_gets_no_answer");
+        let is_wanted = is_free && !core.is_member(theirs.identity) && self.is_wanted_peer(core, theirs);
         if is_wanted && self.check_version(core, theirs).is_ok() {
             // The node is notified when it is admitted; an earlier answer would only alarm its operator.
             return self.grow_by(core, theirs);

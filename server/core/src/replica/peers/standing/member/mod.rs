@@ -27,6 +27,7 @@ use self::restoring::Restoring;
 pub(crate) use self::restoring::WriteCounters;
 use super::decision::{Standing, decide, is_listed};
 use super::rivals::{Ground, Rival, is_contested};
+use super::statements::Said;
 use super::{ASK_INTERVAL, CALL_INTERVAL, LASTING, Logged, TELL_INTERVAL, WARNING};
 use crate::membership::Membership;
 use crate::replica::peers::Peers;
@@ -244,11 +245,20 @@ impl Peers {
         });
         let foreigner = foreigners.max_by_key(|(list, _)| list.at).map(|(list, formed)| {
             let Introduction { name, address, .. } = &list.node;
-            WarningKind::OtherCluster.warning(format!(
-                "{name} at {address} belongs to another cluster ({}), so clients may write to two clusters: stop the nodes \
-                 of the wrong one{}",
+            let advice = match self.statements.last_at(address).is_some_and(Said::has_given_way) {
+                true => ", which has stopped: switch it off, or let it join",
+                false => ", so clients may write to two clusters: stop the nodes of the wrong one",
+            };
+            let (other, flags) = (
                 formed.cluster,
-                if is_listed(ours, address) { ", or correct --peers" } else { "" }
+                if is_listed(ours, address) {
+                    ", or correct --peers"
+                } else {
+                    ""
+                },
+            );
+            WarningKind::OtherCluster.warning(format!(
+                "{name} at {address} belongs to another cluster ({other}){advice}{flags}"
             ))
         });
         [

@@ -6,18 +6,15 @@
 
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    Address, ClusterId, Introduction, Member, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind,
-    RepairStep,
+    Address, ClusterId, Introduction, NodeId, RejoinMessage, RejoinVerdict, Repair, RepairKind, RepairStep,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, mutant, planted};
+use raftkv_raft::simulation::{mark, planted};
 
 use super::super::census::{Adviser, Census};
-use super::super::decision::is_listed;
 use super::super::loss::{DamagedFiles, DataLoss, RemainingFiles};
 use super::super::statements::{Introduced, Statements};
 use super::super::{ALIVE, TELL_INTERVAL};
-use crate::replica::shared::members::others;
 use crate::replica::types::restart::Restart;
 
 const NO_ANSWER_YET: &str = "waiting for the leader to admit this node";
@@ -50,8 +47,15 @@ impl Rejoining {
     }
 
     /// Finds out from the statements whether this node had a place, and why no leader admits it.
-    pub(super) fn poll(&mut self, now: Time, ours: &Introduction, statements: &Statements) {
-        let last = statements.last_list();
+    pub(super) fn poll(
+        &mut self,
+        now: Time,
+        ours: &Introduction,
+        statements: &Statements,
+        home: Option<&Introduced>,
+    ) {
+        let chosen = home.and_then(|list| Some((list, list.node.formed.as_ref()?)));
+        let last = chosen.or(statements.last_list());
         self.is_unlisted =
             last.is_some_and(|(list, _)| list.members().iter().all(|one| one.address != ours.address));
         let listed = last.filter(|(list, _)| self.may_repair && list.has_place_of(ours));
@@ -94,47 +98,16 @@ impl Rejoining {
         };
     }
 
-    /// The requests to the members of a running cluster that has a place for this node. Of several, that is the one of its
-    /// files or flags, and then a successor: its predecessor stops only when it hears the successor at this place (R110).
+    /// The requests to the members of the cluster that the decision has chosen.
     pub(super) fn requests<'a>(
         &self,
-        now: Time,
-        (ours, joined): (&Introduction, &[Address]),
-        statements: &'a Statements,
+        ours: &Introduction,
+        home: Option<&'a Introduced>,
     ) -> Vec<(&'a Address, NodeMessage)> {
-        let is_peer = |member: &Member| others(ours).any(|(_, address)| *address == member.address);
-        // A restored cluster without any listed peer is a drill that has used this machine.
-        let is_drill = |list: &Introduced| {
-            !list.predecessors.is_empty()
-                && others(ours).next().is_some()
-                && !list.members().iter().any(is_peer)
-        };
-        let running = || {
-            statements.lists().filter(|(list, _)| {
-                let is_meant = joined.contains(&list.node.address)
-                    || (list.has_place_of(ours) && (!is_drill(list) || mutant("empty_node_joins_a_drill")));
-                self.may_repair && is_meant && now.since(list.at) < ALIVE
-            })
-        };
-        let of_files = self.remains().map(|remains| remains.membership.cluster);
-        let preferred = running().max_by_key(|(list, formed)| {
-            let is_named = of_files == Some(formed.cluster)
-                || joined.contains(&list.node.address)
-                || is_listed(ours, &list.node.address);
-            (
-                is_named,
-                list.has_place_of(ours),
-                list.predecessors.len(),
-                formed.cluster.0,
-            )
-        });
-        let preferred = preferred.map(|(_, formed)| formed.cluster);
-        let of_it = running().filter(|(list, formed)| {
-            list.has_place_of(ours)
-                && (Some(formed.cluster) == preferred || mutant("rejoin_with_any_cluster"))
-        });
-        let last = of_it.max_by_key(|(list, _)| list.at);
-        let members = last.into_iter().flat_map(|(list, _)| list.members());
+        let members = home
+            .filter(|_| self.may_repair)
+            .into_iter()
+            .flat_map(Introduced::members);
         let request = NodeMessage::Rejoin(RejoinMessage::Request {
             introduction: Box::new(ours.clone()),
             answered: self.answer.as_ref().map(|(number, ..)| *number),

@@ -1,0 +1,406 @@
+//! Two clusters that meet: successors, predecessors, drills, and unrelated ones.
+
+use std::time::Duration;
+
+use raftkv_protocol::{BackupRequest, Request};
+
+use super::cluster::{Cluster, Moves, address, command, name, put_with_ttl};
+use super::standing::{WHILE, has, is_ready, list, move_node3, problem, site, wait_for, write};
+
+fn has_stopped(cluster: &Cluster, machine: usize) -> bool {
+    problem(cluster, machine).contains("This cluster has stopped")
+}
+
+/// Loses all of three nodes, and recovers the first alone.
+fn recovered(seed: u64, listed: &[usize]) -> Cluster {
+    let mut cluster = site(3, 0, seed);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_from(0, None, &former);
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    cluster.kill(0);
+    list(&mut cluster, 0, listed);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    cluster
+}
+
+#[test]
+fn r110_a_successor_with_a_write_stops_its_predecessor_for_good() {
+    for listed in [&[][..], &[1, 2, 3]] {
+        let mut cluster = recovered(5, listed);
+        write(&mut cluster, 0, "new");
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+        (0..3).for_each(|machine| cluster.kill(machine));
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+        (1..3).for_each(|machine| cluster.release(machine));
+        (1..3).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 1..3);
+    }
+}
+
+#[test]
+fn r110_a_successor_without_a_write_gives_way_to_a_live_majority() {
+    let mut cluster = recovered(6, &[]);
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 0) && problem(&cluster, 0).contains("has accepted no write"));
+    write(&mut cluster, 1, "old");
+}
+
+#[test]
+fn r110_an_expiry_is_no_write_of_the_successor() {
+    meet_the_predecessor_after_an_expiry(|_| {});
+}
+
+#[test]
+fn r110_an_expiry_is_no_write_after_a_flush_and_a_restart() {
+    meet_the_predecessor_after_an_expiry(|cluster| {
+        // A backup begins with a flush.
+        cluster
+            .call(0, Request::Backup(BackupRequest::Begin))
+            .outcome
+            .unwrap();
+        cluster.kill(0);
+        cluster.start(0);
+        wait_for(cluster, [0]);
+    });
+}
+
+fn meet_the_predecessor_after_an_expiry(meanwhile: fn(&mut Cluster)) {
+    let mut cluster = site(3, 0, 12);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_with(0, None, &former, &command(put_with_ttl("lock", "v", Some(5000))));
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    assert!(has(&mut cluster, 0, "lock"));
+    cluster.run_for(WHILE * 2);
+    assert!(!has(&mut cluster, 0, "lock"));
+    meanwhile(&mut cluster);
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 0));
+    write(&mut cluster, 1, "old");
+}
+
+#[test]
+fn r110_a_drill_at_another_address_stops_nothing() {
+    let mut cluster = site(3, 1, 7);
+    let production = cluster.remains(0).membership;
+    cluster.restore_from(3, Some(1), &production);
+    list(&mut cluster, 3, &[]);
+    cluster.start(3);
+    wait_for(&mut cluster, [3]);
+    write(&mut cluster, 3, "drill");
+    cluster.kill(3);
+    list(&mut cluster, 3, &[1, 2, 3, 4]);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!((0..3).all(|machine| is_ready(&cluster, machine)));
+}
+
+/// Makes these machines node1 to node3 of one list of peers.
+fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
+    let places = [0, 1, 2].map(|place| (name(place + 1), address(machines[place] + 1)));
+    for (machine, (own, _)) in machines.into_iter().zip(&places) {
+        let mut flags = cluster.settings(machine).clone();
+        (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
+        cluster.reconfigure(machine, flags);
+    }
+}
+
+/// Loses all of three nodes, and recovers the first with new members on the fourth and the fifth machine.
+fn recovered_with_new_members(seed: u64) -> Cluster {
+    let mut cluster = site(3, 2, seed);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    give_names(&mut cluster, [0, 3, 4]);
+    cluster.restore_from(0, None, &former);
+    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 3, 4]);
+    cluster.run_for(WHILE);
+    cluster
+}
+
+#[test]
+fn r110_a_member_that_has_missed_the_first_write_stops_no_successor() {
+    for has_written in [true, false] {
+        let mut cluster = recovered_with_new_members(21);
+        cluster.shut_down(0);
+        cluster.kill(0);
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        if has_written {
+            write(&mut cluster, 3, "new");
+        }
+        // The claims of the predecessor arrive before the missed entries.
+        cluster.set_delays(|from, to| {
+            Duration::from_millis(if from.max(to) > 2 && from.min(to) == 0 {
+                80
+            } else {
+                1
+            })
+        });
+        cluster.start(0);
+        cluster.run_for(WHILE);
+        let stopped = Vec::from_iter((0..5).filter(|machine| has_stopped(&cluster, *machine)));
+        assert_eq!(stopped, if has_written { vec![1, 2] } else { vec![0, 3, 4] });
+    }
+}
+
+#[test]
+fn an_empty_member_of_a_successor_learns_of_its_place_by_asking() {
+    let mut cluster = recovered_with_new_members(22);
+    write(&mut cluster, 0, "new");
+    cluster.wipe(0);
+    cluster.start(0);
+    cluster.run_for(Duration::from_secs(1));
+    assert!(cluster.is_formed(0) || problem(&cluster, 0).contains("rejoins its cluster"));
+}
+
+#[test]
+fn a_stopped_node_of_the_predecessor_holds_up_no_rejoin() {
+    let mut cluster = recovered_with_new_members(23);
+    write(&mut cluster, 0, "new");
+    cluster.start(1);
+    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 1));
+    cluster.wipe(0);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    assert!(has(&mut cluster, 0, "new"));
+    let warnings = cluster.node(0).warnings(cluster.now);
+    assert!(warnings.iter().all(|warning| !warning.text.contains("may write")));
+}
+
+#[test]
+fn r110_an_empty_member_of_a_successor_does_not_join_the_predecessor() {
+    let mut cluster = recovered_with_new_members(18);
+    write(&mut cluster, 0, "new");
+    cluster.run_for(WHILE);
+    cluster.wipe(0);
+    // Only the predecessor has a majority at first, and its answers arrive last.
+    cluster.set_delays(|from, to| Duration::from_millis(if [from, to].contains(&1) { 10 } else { 1 }));
+    cluster.kill(4);
+    (1..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 1..3);
+    for machine in [0, 4] {
+        cluster.start(machine);
+        cluster.run_for(WHILE);
+    }
+    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+}
+
+#[test]
+fn r110_a_predecessor_stops_although_it_has_won_an_empty_member() {
+    // The shared place is a founder's, or one that the predecessor has got by a move.
+    for (shared, is_listed) in [(2, true), (2, false), (3, true)] {
+        let mut cluster = site(3, 3, 19);
+        if shared == 3 {
+            move_node3(&mut cluster, &[0, 1]);
+        }
+        let former = cluster.remains(0).membership;
+        [0, 1, shared]
+            .into_iter()
+            .for_each(|machine| cluster.kill(machine));
+        give_names(&mut cluster, [4, 5, shared]);
+        cluster.restore_from(shared, None, &former);
+        [4, 5, shared]
+            .into_iter()
+            .for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, [4, 5, shared]);
+        write(&mut cluster, 4, "new");
+        cluster.run_for(WHILE);
+        (4..6).for_each(|machine| cluster.kill(machine));
+        cluster.wipe(shared);
+        if !is_listed {
+            give_names(&mut cluster, [0, 1, shared]);
+        }
+        [0, 1, shared]
+            .into_iter()
+            .for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, [0, 1, shared]);
+        cluster.run_for(WHILE);
+
+        (4..6).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(
+            [0, 1, shared]
+                .into_iter()
+                .all(|machine| has_stopped(&cluster, machine))
+        );
+        assert!(problem(&cluster, shared).contains("restored from this cluster, and has accepted writes"));
+        cluster.wipe(shared);
+        give_names(&mut cluster, [4, 5, shared]);
+        cluster.start(shared);
+        wait_for(&mut cluster, [4, 5, shared]);
+        assert!(has(&mut cluster, shared, "new"));
+    }
+}
+
+#[test]
+fn r111_a_cluster_follows_a_claimed_member_that_has_missed_a_change() {
+    let mut cluster = site(3, 3, 20);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.wipe(0);
+    give_names(&mut cluster, [0, 4, 5]);
+    [0, 4, 5].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 4, 5]);
+    write(&mut cluster, 0, "new");
+    cluster.kill(0);
+    cluster.kill(5);
+    cluster.copy_directory(5, 3);
+    give_names(&mut cluster, [0, 4, 3]);
+    cluster.start(3);
+    cluster.run_until("the move is stored", |cluster| {
+        cluster.remains(4).membership.members[2].address == address(4)
+    });
+    cluster.run_for(WHILE);
+    [3, 4].into_iter().for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 0));
+    [3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 3) && has_stopped(&cluster, 4) && is_ready(&cluster, 1));
+}
+
+#[test]
+fn r111_a_member_that_has_missed_a_move_stops_nobody_else() {
+    let mut cluster = site(3, 1, 17);
+    let production = cluster.remains(0).membership;
+    cluster.kill(1);
+    move_node3(&mut cluster, &[0]);
+    // A drill uses the former machine, which the second node still takes for a member.
+    cluster.restore_from(2, Some(1), &production);
+    list(&mut cluster, 2, &[]);
+    cluster.start(2);
+    wait_for(&mut cluster, [2]);
+    write(&mut cluster, 2, "drill");
+    [0, 3].into_iter().for_each(|machine| cluster.kill(machine));
+    cluster.start(1);
+    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 1));
+    [0, 3].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    write(&mut cluster, 0, "production");
+    assert!(is_ready(&cluster, 3));
+}
+
+#[test]
+fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
+    let mut cluster = site(3, 3, 13);
+    let production = cluster.remains(0).membership;
+    // The drill has the names of production, and its node3 is on the machine that `move_node3` uses.
+    give_names(&mut cluster, [4, 5, 3]);
+    cluster.restore_from(4, Some(1), &production);
+    (3..6).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 3..6);
+    write(&mut cluster, 4, "drill");
+    cluster.wipe(3);
+    move_node3(&mut cluster, &[0, 1]);
+    cluster.run_for(WHILE);
+    assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
+
+    // The moved node loses its disk, and starts before its peers.
+    (0..2).for_each(|machine| cluster.kill(machine));
+    cluster.wipe(3);
+    list(&mut cluster, 3, &[1, 2]);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(!cluster.is_formed(3));
+    (0..2).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 1, 3]);
+    assert!(!has(&mut cluster, 3, "drill"));
+}
+
+#[test]
+fn r110_a_recovery_that_the_operator_has_given_up_stops_nothing() {
+    for listed in [&[][..], &[1, 2, 3]] {
+        let mut cluster = recovered(14, listed);
+        write(&mut cluster, 0, "mistake");
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        cluster.kill(0);
+        let abandoned = cluster.files(0);
+        cluster.wipe(0);
+        list(&mut cluster, 0, &[1, 2, 3]);
+        (1..3).for_each(|machine| cluster.release(machine));
+        (0..3).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 0..3);
+        cluster.run_for(WHILE);
+        cluster.put_files(0, abandoned);
+        list(&mut cluster, 0, listed);
+        cluster.start(0);
+        cluster.run_for(WHILE);
+        assert!(!is_ready(&cluster, 0));
+        write(&mut cluster, 1, "kept");
+    }
+}
+
+#[test]
+fn r110_a_change_of_users_or_leases_is_a_write_of_the_successor() {
+    let changes: [fn(&mut Cluster); 2] = [super::login_key::enable_users, |cluster| {
+        let grant = raftkv_protocol::Command::GrantLease {
+            id: None,
+            ttl_ms: 1000,
+        };
+        cluster.call(0, super::tenure::write(&grant)).outcome.unwrap();
+    }];
+    for change in changes {
+        let mut cluster = recovered(15, &[]);
+        change(&mut cluster);
+        // The node flushes when it is idle.
+        cluster.run_for(Duration::from_secs(300));
+        cluster.start(0);
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(is_ready(&cluster, 0) && has_stopped(&cluster, 1));
+    }
+}
+
+/// Loses the first `wiped` of the machines, and founds a cluster of them and the last machine.
+fn rebuilt(size: usize, wiped: usize, seed: u64) -> Cluster {
+    let mut cluster = site(size, 1, seed);
+    (0..size).for_each(|machine| cluster.kill(machine));
+    let founders: Vec<usize> = (0..wiped).chain([size]).collect();
+    let listed: Vec<usize> = founders.iter().map(|machine| machine + 1).collect();
+    for machine in &founders {
+        cluster.wipe(*machine);
+        list(&mut cluster, *machine, &listed);
+        cluster.start(*machine);
+    }
+    wait_for(&mut cluster, founders);
+    write(&mut cluster, 0, "new");
+    cluster
+}
+
+#[test]
+fn r102_a_minority_does_not_stop_a_cluster_of_several_founders() {
+    let mut cluster = rebuilt(3, 2, 8);
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
+}
+
+#[test]
+fn r111_a_cluster_stops_as_a_whole_and_a_late_verdict_does_not_stop_it_again() {
+    let mut cluster = rebuilt(5, 2, 9);
+    (2..5).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(
+        [0, 1, 5]
+            .into_iter()
+            .all(|machine| has_stopped(&cluster, machine))
+    );
+    (0..6).for_each(|machine| cluster.kill(machine));
+    [1, 5].into_iter().for_each(|machine| cluster.release(machine));
+    [0, 1, 5].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 1, "new") && has_stopped(&cluster, 0));
+}
