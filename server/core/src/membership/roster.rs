@@ -116,6 +116,11 @@ impl Roster {
         self.replacements.iter().filter(counts).count()
     }
 
+    /// Returns whether a node has taken the place of a member. A replacement that follows a day later ends that record.
+    pub(crate) fn has_rejoined(&self, identity: NodeId) -> bool {
+        self.replacements.iter().any(|one| one.successor == identity)
+    }
+
     /// The last node that has recently taken the place of a member.
     pub(crate) fn successor(&self, name: &NodeName, now_us: u64) -> Option<NodeId> {
         let last = self.replacements.iter().rfind(|one| one.name == *name)?;

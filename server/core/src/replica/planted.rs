@@ -36,6 +36,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a grown cluster does not tell an empty member that it has a place (R84)",
     ),
     (
+        "drill_taken_for_a_successor",
+        "a drill stops production when a node moves to its machine (R110)",
+    ),
+    (
         "successor_taken_for_a_drill",
         "a predecessor that has won an empty member serves beside its successor (R110)",
     ),

@@ -320,6 +320,52 @@ fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
 }
 
 #[test]
+fn r110_a_move_onto_the_machines_of_a_running_drill_stops_nothing() {
+    for has_rejoined in [false, true] {
+        let mut cluster = site(3, 3, 25);
+        if has_rejoined {
+            cluster.wipe(2);
+            cluster.start(2);
+            wait_for(&mut cluster, [2]);
+            cluster.run_for(WHILE);
+        }
+        let production = cluster.remains(0).membership;
+        give_names(&mut cluster, [4, 5, 3]);
+        cluster.restore_from(4, Some(1), &production);
+        (3..6).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 3..6);
+        write(&mut cluster, 4, "drill");
+        cluster.wipe(3);
+        // The first node that moves gets the final list of peers.
+        cluster.kill(2);
+        cluster.copy_directory(2, 3);
+        give_names(&mut cluster, [4, 5, 3]);
+        cluster.start(3);
+        cluster.run_for(WHILE * 2);
+        assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
+    }
+}
+
+#[test]
+fn an_empty_node_says_that_the_cluster_of_its_peers_has_stopped() {
+    let mut cluster = recovered_with_new_members(26);
+    write(&mut cluster, 0, "new");
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    cluster.wipe(0);
+    give_names(&mut cluster, [0, 1, 2]);
+    cluster.start(0);
+    for _ in 0..3 {
+        cluster.run_for(WHILE);
+        assert!(
+            problem(&cluster, 0).contains("has stopped: follow its status"),
+            "{}",
+            problem(&cluster, 0)
+        );
+    }
+}
+
+#[test]
 fn r110_a_recovery_that_the_operator_has_given_up_stops_nothing() {
     for listed in [&[][..], &[1, 2, 3]] {
         let mut cluster = recovered(14, listed);

@@ -23,7 +23,7 @@ use raftkv_raft::simulation::{mark, planted};
 use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
 use super::decision::{Obstacle, Own, Peer, Stance, Standing, decide, home, is_listed, lists};
-use super::statements::{Said, Statements};
+use super::statements::{Introduced, Said, Statements};
 use super::{CALL_INTERVAL, Logged, PATIENCE, REPEAT_INTERVAL, send, send_version};
 use crate::replica::shared::members::others;
 use crate::replica::shared::outbox::Outbox;
@@ -114,15 +114,11 @@ impl Newcomer {
         decide(&self.own(), &self.statements, now)
     }
 
-    /// The cluster of its files, and the addresses through which it joins.
-    fn hints(&self) -> (Option<ClusterId>, &[Address]) {
+    /// The list of the cluster in which it asks for its place.
+    fn home<'a>(&self, statements: &'a Statements, now: Time) -> Option<&'a Introduced> {
         let of_files = self.rejoining.remains().map(|remains| remains.membership.cluster);
-        (of_files, self.join.as_deref().unwrap_or_default())
-    }
-
-    fn follow_place(&mut self, now: Time) {
-        let home = home(&self.ours, self.hints(), &self.statements, now);
-        self.rejoining.poll(now, &self.ours, &self.statements, home);
+        let hints = (of_files, self.join.as_deref().unwrap_or_default());
+        home(&self.ours, hints, statements, now).filter(|_| self.rejoining.may_repair)
     }
 
     /// Handles an input. Returns the first entry of the log if a member has let this node in.
@@ -220,7 +216,8 @@ impl Newcomer {
         if is_meant || (is_known && !is_unused) {
             self.await_members(now, theirs, &formed.members);
         }
-        self.follow_place(now);
+        let home = self.home(&self.statements, now);
+        self.rejoining.poll(now, &self.ours, (&self.statements, home));
         if self.join.is_some() || is_unused {
             return;
         }
@@ -265,7 +262,8 @@ impl Newcomer {
         out: &mut Outbox,
     ) -> Option<Bootstrapped> {
         self.polled_at = now;
-        self.follow_place(now);
+        let home = self.home(&self.statements, now);
+        self.rejoining.poll(now, &self.ours, (&self.statements, home));
         if now >= self.next_introduction {
             let jittered = REPEAT_INTERVAL * rng.u32(750..=1250) / 1000;
             // A founder listens only for a short time, and must hear of these files in it.
@@ -291,7 +289,7 @@ impl Newcomer {
     }
 
     fn repeat_requests(&self, now: Time, out: &mut Outbox) {
-        let home = home(&self.ours, self.hints(), &self.statements, now);
+        let home = self.home(&self.statements, now);
         for (member, request) in self.rejoining.requests(&self.ours, home) {
             self.report_version(member, out);
             out.send(member, request);

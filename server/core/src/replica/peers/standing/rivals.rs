@@ -29,6 +29,8 @@ pub(super) struct OwnLog<'a> {
     pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
     pub(super) has_written: Option<bool>,
+    /// Whether this node has replaced a member at its address, as an empty one does without an operator.
+    pub(super) has_rejoined: bool,
     /// Whether its first members had one with the name and the address of this node.
     pub(super) had_this_place_first: bool,
     /// Whether this node has founded it alone, a short time ago.
@@ -110,10 +112,12 @@ pub(super) fn rival(
     let is_successor = |list: &Introduced| has_any(&own.members.members, &list.predecessors);
     let is_in_use =
         |said: &Said| said.account.as_ref().is_some_and(|its| its.has_written) && !said.has_given_way();
-    // A successor can list this node because it has inherited the place, or because the node has come to a machine of a drill.
-    let is_inherited = |address| own.had_this_place_first || is_listed(node, address);
-    let is_drill = |address, said, list| {
-        let is_heir = is_in_use(said) && is_inherited(address) && !mutant("successor_taken_for_a_drill");
+    // A successor that lists this node is a drill to whose machine it has come, unless it may have rejoined the wrong cluster.
+    let is_drill = |address, said, list: &Introduced| {
+        let is_later = own.has_rejoined && !list.predecessors.contains(&node.identity);
+        let may_have_strayed = (is_later || mutant("drill_taken_for_a_successor"))
+            && (own.had_this_place_first || is_listed(node, address));
+        let is_heir = may_have_strayed && is_in_use(said) && !mutant("successor_taken_for_a_drill");
         is_successor(list) && !is_heir && !mutant("drill_claims_a_member")
     };
     let claims = || {

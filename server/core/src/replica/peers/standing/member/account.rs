@@ -168,6 +168,7 @@ impl Peers {
                     true => Some(true),
                     false => (restoring.is_unused() || self.is_up_to_date(core, now)).then_some(false),
                 },
+                has_rejoined: core.members.roster().has_rejoined(ours.identity),
                 had_this_place_first: first
                     .is_some_and(|first| has_place(&first.members, &ours.name, &ours.address)),
                 is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,

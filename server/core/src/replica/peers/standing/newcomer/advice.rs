@@ -6,7 +6,7 @@ use raftkv_raft::Time;
 use super::super::ALIVE;
 use super::super::decision::{LISTENING, Obstacle, Standing, enumerate};
 use super::super::rivals::has_any;
-use super::super::statements::Introduced;
+use super::super::statements::{Introduced, Said};
 use super::Newcomer;
 use crate::replica::LogEvent;
 
@@ -127,7 +127,11 @@ impl Newcomer {
                 .at(now, address)
                 .is_some_and(|said| said.cluster.is_none())
         };
+        let has_stopped = |address| self.statements.at(now, address).is_some_and(Said::has_given_way);
         match (obstacle, way_in) {
+            (Obstacle::Foreign((name, address), _), _) if has_stopped(&address) => format!(
+                "the cluster of {name} ({address}) has stopped: follow its status, or give this node the --peers of one that serves"
+            ),
             (Obstacle::Foreign((name, _), _), Some((cluster, command))) => format!(
                 "{name} already belongs to cluster {cluster}, which does not list this node as a member; run: {command}"
             ),

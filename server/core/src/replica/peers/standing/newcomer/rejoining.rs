@@ -47,15 +47,12 @@ impl Rejoining {
     }
 
     /// Finds out from the statements whether this node had a place, and why no leader admits it.
-    pub(super) fn poll(
-        &mut self,
-        now: Time,
-        ours: &Introduction,
-        statements: &Statements,
-        home: Option<&Introduced>,
-    ) {
+    pub(super) fn poll(&mut self, now: Time, ours: &Introduction, heard: (&Statements, Option<&Introduced>)) {
+        let (statements, home) = heard;
         let chosen = home.and_then(|list| Some((list, list.node.formed.as_ref()?)));
-        let last = chosen.or(statements.last_list());
+        // A running cluster that was not chosen gets no request.
+        let is_refused = |list: &Introduced| now.since(list.at) < ALIVE && list.has_place_of(ours);
+        let last = chosen.or(statements.last_list().filter(|(list, _)| !is_refused(list)));
         self.is_unlisted =
             last.is_some_and(|(list, _)| list.members().iter().all(|one| one.address != ours.address));
         let listed = last.filter(|(list, _)| self.may_repair && list.has_place_of(ours));
@@ -104,10 +101,7 @@ impl Rejoining {
         ours: &Introduction,
         home: Option<&'a Introduced>,
     ) -> Vec<(&'a Address, NodeMessage)> {
-        let members = home
-            .filter(|_| self.may_repair)
-            .into_iter()
-            .flat_map(Introduced::members);
+        let members = home.into_iter().flat_map(Introduced::members);
         let request = NodeMessage::Rejoin(RejoinMessage::Request {
             introduction: Box::new(ours.clone()),
             answered: self.answer.as_ref().map(|(number, ..)| *number),
