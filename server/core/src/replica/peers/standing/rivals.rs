@@ -191,7 +191,8 @@ impl Rival {
             ),
             Ground::Predecessor => format!(
                 "this cluster has accepted no write since its recovery or restore, and a majority of the former cluster \
-                 {cluster} runs. If this was a second recovery, that cluster lacks the writes between the two"
+                 {cluster} runs, so both could accept writes. If this was a second recovery, that cluster lacks the writes \
+                 between the two"
             ),
             Ground::Majority | Ground::OneMember => format!(
                 "cluster {cluster} lists {name} as a member at this address, but this node belongs to another cluster, so \

@@ -51,7 +51,8 @@ impl Rejoining {
         let (statements, home) = heard;
         let chosen = home.and_then(|list| Some((list, list.node.formed.as_ref()?)));
         // A running cluster that was not chosen gets no request.
-        let is_refused = |list: &Introduced| now.since(list.at) < ALIVE && list.has_place_of(ours);
+        let running = |list: &Introduced| statements.at(now, &list.node.address)?.recent(now);
+        let is_refused = |list: &Introduced| running(list).is_some_and(|its| its.has_place_of(ours));
         let last = chosen.or(statements.last_list().filter(|(list, _)| !is_refused(list)));
         self.is_unlisted =
             last.is_some_and(|(list, _)| list.members().iter().all(|one| one.address != ours.address));
