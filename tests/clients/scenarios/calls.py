@@ -112,10 +112,10 @@ async def a_burst_of_calls_shares_64_connections(t: Trial) -> None:
 async def a_write_that_has_waited_too_long_is_not_sent(t: Trial) -> None:
     client = await t.connect(endpoints=t.proxy.urls[:1], timeout=3)
     t.proxy.stall()
-    reads = asyncio.gather(*(fails(client.get(key=t.key("a")), "Unavailable") for _ in range(64)))
-    await asyncio.sleep(0.1)
-    await fails(client.set(key=t.key("a"), value=""), "Unavailable")
-    await reads
+    # The driver begins the calls in this order. A write that began much later would still have time for an attempt.
+    calls = [*(client.get(key=t.key("a")) for _ in range(64)), client.set(key=t.key("a"), value="")]
+    await asyncio.gather(*(fails(call, "Unavailable") for call in calls))
+    assert t.proxy.count("POST ") == 0
 
 
 @Scenario(OVER_HTTP)
