@@ -11,7 +11,8 @@ cd "$(dirname "$0")/.."
 
 baseline=bench/instructions.baseline
 tolerance=${TOLERANCE:-3}
-calls=1000
+calls=200
+windows=7
 
 command -v valgrind >/dev/null || { echo "valgrind is not installed" >&2; exit 2; }
 cargo build --release --quiet --bin server --bin instructions
@@ -33,12 +34,18 @@ total() {
     rm "$work"/out.*
 }
 
+# Returns the least of several counts. Periodic work, such as a flush, falls into some of them, and adds up to a half.
+least() {
+    local window
+    for ((window = 0; window < windows; window++)); do total "$@"; done | sort -n | sed -n 1p
+}
+
 for protocol in native http etcd; do
     for call in put get renewal; do
         total $protocol $call 100 >/dev/null
         # The difference excludes the cost of the preparation.
-        once=$(total $protocol $call 1)
-        often=$(total $protocol $call $((calls + 1)))
+        once=$(least $protocol $call 1)
+        often=$(least $protocol $call $((calls + 1)))
         echo "${protocol}_$call $(((often - once) / calls))" | tee -a "$work/counted"
     done
 done
