@@ -34,7 +34,7 @@ total() {
     rm "$work"/out.*
 }
 
-# Returns the least of several counts. Periodic work, such as a flush, falls into some of them, and adds up to a half.
+# Returns the least of several counts. Periodic work, such as a flush, can raise one of them by 50 %.
 least() {
     local window
     for ((window = 0; window < windows; window++)); do total "$@"; done | sort -n | sed -n 1p

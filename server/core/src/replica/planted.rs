@@ -45,7 +45,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     (
         "claim_to_an_outdated_member_ignored",
-        "a losing cluster serves on if its shared node has missed a change of members (R111)",
+        "a cluster keeps serving although a member with an old configuration has given way (R111)",
     ),
     (
         "verdict_of_an_outdated_member_followed",

@@ -1,4 +1,4 @@
-//! Who is who: former machines, other histories, and the advice without a majority.
+//! Scenarios for moved nodes, lost writes, and the advice after the loss of a majority.
 
 use std::time::Duration;
 
