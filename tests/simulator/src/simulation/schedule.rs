@@ -352,6 +352,19 @@ pub enum ScheduleError {
 }
 
 impl Scenario {
+    /// Returns whether an operator makes a new cluster from one machine.
+    pub(crate) fn has_recovery(&self) -> bool {
+        self.steps.iter().any(|step| {
+            matches!(
+                step.action,
+                Action::Operate {
+                    operation: Operation::Recover { .. },
+                    ..
+                }
+            )
+        })
+    }
+
     /// Reads a saved schedule.
     ///
     /// # Errors

@@ -31,10 +31,10 @@ impl World {
         let has_users = plan.upgrade_pause_us == 0 && plan.seed % 4 == 1;
         let has_fixed_members = plan.operators.changes_per_minute + plan.operators.placements_per_minute == 0
             && plan.operators.spares == 0;
-        // A hold needs version 2 too. The leader releases it at once, unless a learner is missing.
+        // A hold needs version 2 too. The leader releases it at once, unless a learner is missing, as after a recovery.
         let has_holds = plan.upgrade_pause_us == 0 && plan.seed % 4 == 2 && has_fixed_members;
         let command = match call {
-            Call::Transact { draw } if has_holds && draw % 3 == 0 => {
+            Call::Transact { draw } if has_holds && draw % 3 == 0 && !self.scenario.has_recovery() => {
                 checked(&Command::Replay(Replay::Hold(Hold::Members)))
             }
             // Before the raise to version 3, a change of limits must have no effect.
