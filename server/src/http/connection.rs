@@ -196,6 +196,7 @@ fn noted(
         }
         let is_last = !activity.is_multiplexed() && stop.has_begun();
         let has_no_chunks = request.version() == Version::HTTP_10;
+        let has_body = request.version() != Version::HTTP_2 && !request.body().is_end_stream();
         let hosts = plain.as_ref().map_or(&[][..], |ports| &ports.plain_hosts);
         let mut answered = match plain::check_host(&request, hosts).and_then(|()| check(&request)) {
             Ok(()) => services.call(&credentials, &transfer, request),
@@ -203,11 +204,21 @@ fn noted(
         };
         let counts = counts.clone();
         async move {
-            let mut response = poll_fn(|context| match waiter.as_ref().is_some_and(ClientEnd::has_come) {
-                true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted)),
-                false => answered.as_mut().poll(context).map(Ok),
+            let mut polls = 0_u8;
+            let mut response = poll_fn(|context| {
+                polls = polls.saturating_add(1);
+                match waiter.as_ref().is_some_and(ClientEnd::has_come) {
+                    true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted)),
+                    false => answered.as_mut().poll(context).map(Ok),
+                }
             })
             .await?;
+            // hyper closes the connection after an unread body that is not complete. It says so in the answer only if it has
+            // had a turn since the body was dropped.
+            if has_body && (polls == 1 || !response.status().is_success()) {
+                drop(answered);
+                tokio::task::yield_now().await;
+            }
             counts.answered(&response);
             add_proxy_fields(&mut response);
             if is_last {

@@ -14,6 +14,24 @@ fn assert_serves(cluster: &Cluster) {
 }
 
 #[test]
+fn an_answer_before_the_body_announces_the_end_of_the_connection() {
+    let cluster = start_nodes(1);
+    for target in ["PUT /v1/kv/a?unknown=0", "PUT /v1/kv/a?ttl=x", "GET /healthz"] {
+        let mut stream =
+            TcpStream::connect(("127.0.0.1", cluster.node(0).http_port())).expect("a connection");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
+        write!(
+            stream,
+            "{target} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 3\r\n\r\n"
+        )
+        .expect("sent");
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).expect("an answer");
+        assert!(answer.contains("Connection: close\r\n"), "{target}: {answer}");
+    }
+}
+
+#[test]
 fn bad_requests_get_a_clear_error() {
     let cluster = start_nodes(1);
     let http = cluster.node(0).http();
