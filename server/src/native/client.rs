@@ -29,6 +29,8 @@ type Answers = mpsc::UnboundedReceiver<(RequestId, Response)>;
 pub(super) struct Connection<'a> {
     pub(super) stream: &'a Stream,
     pub(super) shared: &'a ListenerContext,
+    /// Whether the node had a cluster before the handshake. Answers name no other cluster and epoch than that.
+    pub(super) had_cluster: bool,
     /// A forwarding node has the rights of all clients for its own reads.
     login: Mutex<Login>,
     pub(super) is_forwarder: bool,
@@ -74,6 +76,7 @@ pub(super) async fn serve(greeted: Greeted, shared: &ListenerContext) -> io::Res
     let connection = Connection {
         stream,
         shared,
+        had_cluster: greeted.had_cluster,
         is_forwarder: login.is_none(),
         login: Mutex::new(login.unwrap_or_else(|| anonymous(shared))),
         outbox: Mutex::new(Outbox::new(bounds, &memory, &transfer)),
@@ -86,7 +89,7 @@ pub(super) async fn serve(greeted: Greeted, shared: &ListenerContext) -> io::Res
     let reader = Reader::new(&connection, Arc::new(AnswerQueue { answers, client }), memory);
     let mut writing = pin!(connection.write(received));
     let end = {
-        let mut end = Box::pin(connection.end(greeted.had_cluster, greeted.distrust));
+        let mut end = Box::pin(connection.end(greeted.distrust));
         tokio::select! {
             // The writing half comes last, because it waits for the watches that the other one has begun.
             biased;
@@ -153,7 +156,7 @@ impl Connection<'_> {
         }
     }
 
-    async fn end(&self, had_cluster: bool, distrust: BoxFuture<'static, io::Error>) -> End {
+    async fn end(&self, distrust: BoxFuture<'static, io::Error>) -> End {
         let (first, mut stop) = (self.login().clone(), self.shared.node.state().end.guard());
         tokio::select! {
             biased;
@@ -162,7 +165,8 @@ impl Connection<'_> {
             () = first.clone().expired() => End::Outdated,
             () = first.lasts_while(|present| self.goes_on_as(present)) => End::Outdated,
             () = self.login_ended.notified() => End::Outdated,
-            () = self.shared.context.joined(), if !had_cluster => End::Outdated,
+            // A client is told in the answer to its next request, because one may be on its way.
+            () = self.shared.context.joined(), if !self.had_cluster && self.is_forwarder => End::Outdated,
             () = stop.begun() => End::NodeStopped,
             error = self.transfer.too_slow(self.stream.peer_address()), if !self.is_forwarder => End::AtOnce(error),
         }

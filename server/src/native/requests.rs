@@ -22,6 +22,10 @@ use crate::transport::socket::Read;
 /// Upper limit of a request's timeout, because the number of pending requests is limited.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// The last answer on a connection whose handshake has named no cluster.
+const HAS_JOINED: &str =
+    "this node has just joined its cluster, and ends this connection; connect again, and retry";
+
 pub(super) struct Reader<'a> {
     connection: &'a Connection<'a>,
     node: &'a NodeHandle,
@@ -80,10 +84,15 @@ impl<'a> Reader<'a> {
             if !connection.follows_the_users() {
                 return std::future::pending().await;
             }
+            let has_joined = !connection.had_cluster && connection.shared.context.cluster().is_some();
+            let is_last = has_joined && is_client && !incoming.buffer.bytes.is_empty();
             // Requests may have arrived together with the handshake; they are decoded before the first read.
             while let Some(frame) = incoming.next_frame()? {
                 let bytes = frame.len();
-                let request = decode_request(frame, &limits).map_err(handshake::invalid)?;
+                let mut request = decode_request(frame, &limits).map_err(handshake::invalid)?;
+                if is_last {
+                    request.request = Err(Failure::new(ErrorCode::NotServing, HAS_JOINED));
+                }
                 if bytes > UNCOUNTED_BYTES && is_client {
                     let mut held = std::mem::replace(&mut arriving, self.memory.request(transfer));
                     held.depend_on(None);
@@ -98,6 +107,9 @@ impl<'a> Reader<'a> {
                 }
             }
             let buffered = incoming.buffer.bytes.len();
+            if is_last && buffered == 0 {
+                return Ok(());
+            }
             // The forwarding node has counted its requests. A wait here would delay all of its clients.
             if is_client {
                 arriving.resize(buffered).await;

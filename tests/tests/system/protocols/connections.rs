@@ -3,9 +3,10 @@
 use std::fs;
 
 use raftkv_client::connection::Connection;
-use raftkv_harness::{Cluster, PATIENCE, block_on, eventually};
+use raftkv_harness::{Cluster, Links, PATIENCE, block_on, eventually};
 use raftkv_protocol::{
-    Address, Answer, KeySpan, PartKind, Request, RequestId, WatchControl, WatchPart, WatchRequest, WatchStart,
+    Address, Answer, ErrorCode, KeySpan, PartKind, Request, RequestId, WatchControl, WatchPart, WatchRequest,
+    WatchStart,
 };
 
 use crate::{start_nodes, start_nodes_with};
@@ -125,4 +126,31 @@ fn each_node_can_forward_to_each_voter_before_the_first_write() {
             sockets.lines().filter(is_accepted).count() == 4 && clients == Some(0.0)
         });
     }
+}
+
+#[test]
+fn a_connection_from_before_the_cluster_ends_with_a_refusal() {
+    let mut cluster = Cluster::prepare(3, Links::Direct);
+    cluster.node_mut(0).start();
+    eventually("it listens", || {
+        cluster.node(0).http().get_path("/status").is_ok()
+    });
+    block_on(async {
+        let mut connection = connect(&cluster).await;
+        (1..3).for_each(|node| cluster.node_mut(node).start());
+        cluster.wait_until_ready();
+        send(&mut connection, [Request::Status]);
+        let response = loop {
+            match connection.next_response().expect("a valid frame") {
+                Some((_, response)) => break response,
+                None => connection.drive().await.expect("an answer precedes the end"),
+            }
+        };
+        assert_eq!(
+            response.outcome.expect_err("a refusal").code,
+            ErrorCode::NotServing
+        );
+        let end = tokio::time::timeout(PATIENCE, connection.drive()).await;
+        assert!(end.expect("the connection ends").is_err());
+    });
 }
