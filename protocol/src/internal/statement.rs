@@ -1,5 +1,7 @@
 //! The statement of a node about itself and its files. Each one extends an older message, which older nodes get instead.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::{Message, NodeMessage, Restore};
@@ -57,6 +59,20 @@ pub struct Account {
     pub is_claimed: bool,
     /// The members that it does not hear.
     pub misses: Vec<NodeId>,
+    /// The records in its last configuration. It names the dismissed clusters only while it knows a leader.
+    pub decisions: Decisions,
+    /// The cluster to which it had given way before an operator released it, with the time of that stop.
+    pub released: Option<(ClusterId, u64)>,
+}
+
+/// The decisions of operators that matter when two clusters meet. The times are in microseconds since 1970. This is also a
+/// stored format: it ends a configuration entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decisions {
+    /// The time at which the cluster got each address, by a move or a new member. The founders have none.
+    pub places: BTreeMap<Address, u64>,
+    /// The clusters against which an operator has kept this one, with the time at which it had given way.
+    pub dismissed: BTreeMap<ClusterId, u64>,
 }
 
 /// The address of a member in a configuration.

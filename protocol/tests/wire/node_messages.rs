@@ -182,7 +182,7 @@ fn pieces_keep_their_bytes_and_go_only_to_a_node_with_their_feature() {
 #[test]
 fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     use raftkv_protocol::internal::{
-        Account, Condition, Occasion, Residence, STATEMENTS, Statement, StopCause,
+        Account, Condition, Decisions, Occasion, Residence, STATEMENTS, Statement, StopCause,
     };
     let presence = raftkv_protocol::Presence {
         cluster: ClusterId(5),
@@ -207,6 +207,11 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         rival: None,
         is_claimed: true,
         misses: vec![NodeId(7)],
+        decisions: Decisions {
+            places: [("c".into(), 4)].into(),
+            dismissed: [(ClusterId(6), 8)].into(),
+        },
+        released: Some((ClusterId(6), 9)),
     };
     let occasion = Occasion::Announces(presence);
     let message = NodeMessage::Statement(Box::new(Statement {
@@ -216,7 +221,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     let encoded = sent(&message, KNOWN_FEATURES);
     assert_eq!(encoded[2], 11);
     assert!(
-        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07"),
+        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\x01\x01c\x04\x01\x06\x08\x01\x06\x09"),
         "{encoded:?}"
     );
     assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));

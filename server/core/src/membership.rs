@@ -8,8 +8,8 @@
 //! The second is written at cluster version 1. The third has the cluster version, 2 or higher, as one more byte
 //! before the same fields. A build that does not know this cluster version cannot decode the entry. It therefore
 //! accepts no bootstrap, admission or snapshot with it, and no later entry of the log. In the third version a
-//! [`Roster`] follows the fields, unless it is empty. Its list of replacements and its preferred leaders come
-//! last, as far as they are not empty; release 0.3 ignores the list.
+//! [`Roster`] follows the fields, unless it is empty. Its list of replacements, its preferred leaders and its
+//! decisions come last, as far as they are not empty. A release ignores those that it does not know.
 
 mod roster;
 

@@ -349,6 +349,7 @@ impl NodeLoop {
             Output::Quarantine(verdict) => self.log.record(move |disk| quarantine::store(disk, &verdict))?,
             Output::RecordOrigin(moved) => self.log.record(move |disk| origin::store(disk, moved))?,
             Output::RecordStop(verdict) => self.log.record(move |disk| stop::store(disk, &verdict))?,
+            Output::RecordDefeat(defeat) => self.log.record(move |disk| stop::store_defeat(disk, defeat))?,
             Output::SendNode { to, message } => self.peers.send(&to, Message::Node(message)),
             Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
             Output::LogWarning(line) => tracing::warn!("{line}"),

@@ -52,7 +52,7 @@ fn kind_of(name: &str) -> Option<Kind> {
     let is_number = |text: &str| text.parse::<u64>().is_ok();
     match complete {
         "identity" | GIVEN_UP => Some(Kind::Identity),
-        "origin" | "quarantine" | "repairs" | "stopped" => Some(Kind::LogOrMark),
+        "origin" | "quarantine" | "repairs" | "rival" | "stopped" => Some(Kind::LogOrMark),
         "store.current" => Some(Kind::State),
         _ if complete.strip_suffix(".metadata").is_some_and(is_number) => Some(Kind::State),
         _ if store_of(name).or(store_of_base(name)).is_some() => Some(Kind::State),

@@ -11,7 +11,7 @@ use super::{Directory, Fault, Purpose, Settings};
 use crate::data_directory::identity::{self, IdentityError};
 use crate::data_directory::{damage_record, origin, quarantine, stop};
 use crate::disk::Disk;
-use crate::internal::{RemainingFiles, Stop};
+use crate::internal::{Defeat, RemainingFiles, Stop};
 use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment};
 use crate::membership::Membership;
 use crate::replica::{DamageRecord, Origin, Quarantine, Restored, RestoredLog};
@@ -44,6 +44,7 @@ pub(super) struct Survey<D: Directory> {
     pub(super) origin: Option<Origin>,
     pub(super) quarantine: Option<Quarantine>,
     pub(super) stop: Option<Stop>,
+    pub(super) defeat: Option<Defeat>,
     pub(super) record: DamageRecord,
     pub(super) log: Option<SurveyedLog<D::Disk>>,
     pub(super) store: StoreNumber,
@@ -80,6 +81,7 @@ impl<D: Directory> Survey<D> {
             origin: None,
             quarantine: None,
             stop: None,
+            defeat: None,
             record: DamageRecord::default(),
             log: None,
             store: StoreNumber::FIRST,
@@ -202,7 +204,7 @@ impl<D: Directory> Survey<D> {
         let origin = self.unless_damaged(origin::load(disk))?;
         let stop = self.unless_damaged(stop::load(disk))?;
         self.facts.has_damaged_mark = quarantine.is_none() || origin.is_none() || stop.is_none();
-        self.stop = stop.flatten();
+        (self.stop, self.defeat) = (stop.flatten(), stop::load_defeat(disk));
         (self.quarantine, self.origin) = (quarantine.flatten(), origin.flatten());
         self.record = damage_record::load(disk, self.identity)?;
         Ok(())

@@ -1,11 +1,12 @@
 //! The part of the member list that consensus does not use: reservations, public ids, URLs, recent
-//! replacements and preferred leaders.
+//! replacements, preferred leaders, and the decisions of operators about other clusters.
 
 use std::collections::BTreeMap;
 
+use raftkv_protocol::internal::Decisions;
 use raftkv_protocol::{
-    Address, ListedMember, Member, MemberId, MemberList, NodeId, NodeName, Promotion, Reservation, Urls,
-    urls_contain,
+    Address, ClusterId, ListedMember, Member, MemberId, MemberList, NodeId, NodeName, Promotion, Reservation,
+    Urls, urls_contain,
 };
 use raftkv_raft as raft;
 use raftkv_raft::simulation::planted;
@@ -15,6 +16,9 @@ use super::Membership;
 
 /// Log time for which a replacement is remembered: 24 hours.
 const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
+
+/// Number of dismissed clusters that are remembered.
+const MOST_DISMISSED: usize = 16;
 
 /// Reservations, and the public ids and URLs of members. It is empty at cluster version 1. The fields, in this
 /// order, are its format.
@@ -31,6 +35,8 @@ pub struct Roster {
     /// It is empty below cluster version 5.
     #[serde(skip)]
     pub(crate) preference: Preference,
+    #[serde(skip)]
+    pub(crate) decisions: Decisions,
 }
 
 /// The members that should lead. A name outlasts the identities of its node.
@@ -116,9 +122,31 @@ impl Roster {
         self.replacements.iter().filter(counts).count()
     }
 
-    /// Returns whether a node has taken the place of a member. A replacement that follows a day later ends that record.
-    pub(crate) fn has_rejoined(&self, identity: NodeId) -> bool {
-        self.replacements.iter().any(|one| one.successor == identity)
+    /// Records that an operator has kept this cluster, which had given way to `rival` at that time.
+    pub(crate) fn dismiss(&mut self, rival: ClusterId, stopped_us: u64) {
+        let dismissed = &mut self.decisions.dismissed;
+        dismissed.remove(&rival);
+        if dismissed.len() >= MOST_DISMISSED
+            && let Some((&oldest, _)) = dismissed.iter().min_by_key(|(_, at_us)| **at_us)
+        {
+            dismissed.remove(&oldest);
+        }
+        dismissed.insert(rival, stopped_us);
+    }
+
+    /// Records the time of each place that is new in `after`. A node that replaces a member at its address inherits the
+    /// time. An only member, as after a restore, gets one when its cluster grows.
+    pub(crate) fn date_places(&mut self, before: &Membership, after: &Membership, now_us: u64) {
+        let former = std::mem::take(&mut self.decisions.places);
+        for Member { name, address, .. } in &after.members {
+            let is_kept = before.at_place(name, address).next().is_some();
+            let since_us = match former.get(address) {
+                Some(since_us) if is_kept => *since_us,
+                None if is_kept && (before.members.len() > 1 || after.members.len() == 1) => continue,
+                Some(_) | None => now_us,
+            };
+            self.decisions.places.insert(address.clone(), since_us);
+        }
     }
 
     /// The last node that has recently taken the place of a member.
@@ -192,6 +220,7 @@ impl Roster {
             profiles: BTreeMap::new(),
             replacements: self.replacements.clone(),
             preference: self.preference.clone(),
+            decisions: self.decisions.clone(),
         };
         next.preference.names.retain(|name| after.named(name).is_some());
         next.replacements.retain(|one| after.named(&one.name).is_some());
@@ -220,10 +249,14 @@ impl Roster {
             && self.profiles.is_empty()
             && self.replacements.is_empty()
             && self.preference.names.is_empty()
+            && self.decisions == Decisions::default()
     }
 
     pub(super) fn encode_after(&self, members: Vec<u8>) -> postcard::Result<Vec<u8>> {
         let bytes = postcard::to_extend(self, members)?;
+        if self.decisions != Decisions::default() {
+            return postcard::to_extend(&(&self.replacements, &self.preference, &self.decisions), bytes);
+        }
         match (self.replacements.is_empty(), self.preference.names.is_empty()) {
             (true, true) => Ok(bytes),
             (false, true) => postcard::to_extend(&self.replacements, bytes),
@@ -237,7 +270,10 @@ impl Roster {
             (roster.replacements, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            roster.preference = postcard::from_bytes(rest)?;
+            (roster.preference, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            roster.decisions = postcard::from_bytes(rest)?;
         }
         Ok(roster)
     }
@@ -245,7 +281,7 @@ impl Roster {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{ClusterId, ClusterVersion};
+    use raftkv_protocol::ClusterVersion;
 
     use super::*;
 
@@ -287,6 +323,47 @@ mod tests {
         let bytes = roster.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\x01\x01n\x05");
         assert_eq!(Roster::decode(&bytes), Ok(roster));
+    }
+
+    #[test]
+    fn the_decisions_come_last_and_keep_the_latest_dismissals() {
+        let mut roster = Roster::default();
+        roster.decisions.places.insert("a".into(), 4);
+        roster.dismiss(ClusterId(6), 8);
+        let bytes = roster.encode_after(Vec::new()).unwrap();
+        assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08");
+        assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));
+
+        (7..=22).for_each(|rival| roster.dismiss(ClusterId(rival), 100 - rival));
+        let kept = roster.decisions.dismissed.keys();
+        assert!(kept.map(|rival| rival.0).eq(7..=22));
+    }
+
+    #[test]
+    fn a_place_has_the_time_at_which_the_cluster_got_it() {
+        let member = |&(identity, name, address): &(u64, &str, &str)| Member {
+            name: name.into(),
+            identity: NodeId(identity),
+            address: address.into(),
+            http: None,
+            voter: true,
+        };
+        let cluster = |members: &[_]| Membership::of(ClusterId(7), members.iter().map(member).collect());
+        let dates = |steps: &[&[_]]| {
+            let mut roster = Roster::default();
+            for (step, now_us) in steps.windows(2).zip(1..) {
+                roster.date_places(&cluster(step[0]), &cluster(step[1]), now_us);
+            }
+            let places = roster.decisions.places.iter();
+            Vec::from_iter(places.map(|(address, since_us)| format!("{address}{since_us}"))).join(" ")
+        };
+        let (a, b, c) = ((1, "n1", "a"), (2, "n2", "b"), (3, "n3", "c"));
+        assert_eq!(dates(&[&[a], &[a], &[a, b], &[a, b, c]]), "a2 b2 c3");
+        // A founder moves there and back, and rejoins.
+        let (moved, rejoined) = ((2, "n2", "c"), (4, "n2", "b"));
+        let steps: [&[_]; 5] = [&[a, b], &[a, moved], &[a, b], &[a, b, rejoined], &[a, rejoined]];
+        assert_eq!(dates(&steps), "b2");
+        assert_eq!(dates(&[&[a, b], &[a, b, rejoined], &[a, rejoined]]), "");
     }
 
     #[test]

@@ -78,7 +78,7 @@ pub(crate) mod unstable {
     pub use crate::replica::types::mend::{Lacking, MendJob, MendScope, Mended};
     pub use crate::replica::types::output::Output;
     pub use crate::replica::types::restart::Restart;
-    pub use crate::replica::types::stop::Stop;
+    pub use crate::replica::types::stop::{Defeat, Stop};
 }
 
 pub use formed::statistics::{

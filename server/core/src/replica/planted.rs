@@ -40,6 +40,22 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a drill stops production when a node moves to its machine (R110)",
     ),
     (
+        "release_forgotten",
+        "a cluster that an operator has given up stops the one that was kept (R111)",
+    ),
+    (
+        "release_recorded_at_once",
+        "a predecessor that an operator has released stops a successor that has run all the time (R111)",
+    ),
+    (
+        "release_of_a_part_recorded",
+        "a predecessor that an operator has released in part stops its successor (R111)",
+    ),
+    (
+        "dismissed_cluster_serves_on",
+        "a cluster that an operator has given up serves beside the one that was kept (R111)",
+    ),
+    (
         "successor_taken_for_a_drill",
         "a predecessor that has won an empty member serves beside its successor (R110)",
     ),

@@ -3,9 +3,14 @@
 use std::time::Duration;
 
 use raftkv_protocol::{BackupRequest, Request};
+use raftkv_simulator::simulation::DirectoryCopy;
 
 use super::cluster::{Cluster, Moves, address, command, name, put_with_ttl};
-use super::standing::{WHILE, has, is_ready, list, move_node3, problem, site, wait_for, write};
+use super::standing::{WHILE, has, is_ready, list, move_node3, problem, site_with, wait_for, write};
+
+fn site(size: usize, spares: usize, seed: u64) -> Cluster {
+    site_with(size, spares, seed, true)
+}
 
 fn has_stopped(cluster: &Cluster, machine: usize) -> bool {
     problem(cluster, machine).contains("This cluster has stopped")
@@ -200,18 +205,18 @@ fn r110_an_empty_member_of_a_successor_does_not_join_the_predecessor() {
 
 #[test]
 fn r110_a_predecessor_stops_although_it_has_won_an_empty_member() {
-    // The shared place is a founder's, or one that the predecessor has got by a move.
-    for (shared, is_listed) in [(2, true), (2, false), (3, true)] {
+    // The shared place is a founder's, or one that the predecessor has got by a move after the backup.
+    for (shared, is_listed) in [(2, true), (2, false), (3, true), (3, false)] {
         let mut cluster = site(3, 3, 19);
+        let former = cluster.remains(0).membership;
         if shared == 3 {
             move_node3(&mut cluster, &[0, 1]);
         }
-        let former = cluster.remains(0).membership;
         [0, 1, shared]
             .into_iter()
             .for_each(|machine| cluster.kill(machine));
         give_names(&mut cluster, [4, 5, shared]);
-        cluster.restore_from(shared, None, &former);
+        cluster.restore_from(shared, (shared == 3).then_some(1), &former);
         [4, 5, shared]
             .into_iter()
             .for_each(|machine| cluster.start(machine));
@@ -321,15 +326,18 @@ fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
 
 #[test]
 fn r110_a_move_onto_the_machines_of_a_running_drill_stops_nothing() {
-    for has_rejoined in [false, true] {
+    for (has_rejoined, is_in_the_backup) in [(false, true), (true, true), (true, false)] {
         let mut cluster = site(3, 3, 25);
+        let mut production = cluster.remains(0).membership;
         if has_rejoined {
             cluster.wipe(2);
             cluster.start(2);
             wait_for(&mut cluster, [2]);
             cluster.run_for(WHILE);
         }
-        let production = cluster.remains(0).membership;
+        if is_in_the_backup {
+            production = cluster.remains(0).membership;
+        }
         give_names(&mut cluster, [4, 5, 3]);
         cluster.restore_from(4, Some(1), &production);
         (3..6).for_each(|machine| cluster.start(machine));
@@ -387,6 +395,148 @@ fn r110_a_recovery_that_the_operator_has_given_up_stops_nothing() {
         assert!(!is_ready(&cluster, 0));
         write(&mut cluster, 1, "kept");
     }
+}
+
+#[test]
+fn r110_a_move_back_to_a_machine_that_a_drill_uses_stops_nothing() {
+    let mut cluster = site(3, 3, 27);
+    let production = cluster.remains(0).membership;
+    move_node3(&mut cluster, &[0, 1]);
+    cluster.wipe(2);
+    give_names(&mut cluster, [4, 5, 2]);
+    cluster.restore_from(4, Some(1), &production);
+    [4, 5, 2].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [4, 5, 2]);
+    write(&mut cluster, 4, "drill");
+    cluster.kill(3);
+    cluster.copy_directory(3, 2);
+    give_names(&mut cluster, [0, 1, 2]);
+    cluster.start(2);
+    cluster.run_for(WHILE * 2);
+    assert!((0..3).all(|machine| is_ready(&cluster, machine)));
+}
+
+#[test]
+fn r110_a_predecessor_stops_when_its_own_directory_is_back_at_the_shared_place() {
+    let (mut cluster, _) = predecessor_back_in_full(28);
+    assert!((0..3).all(|machine| has_stopped(&cluster, machine)));
+    assert!(has(&mut cluster, 3, "new"));
+}
+
+/// Returns a successor on the machines 0, 3 and 4, beside its stopped predecessor, which has its directory on machine 0 again.
+/// The second result is the directory that the successor had there.
+fn predecessor_back_in_full(seed: u64) -> (Cluster, DirectoryCopy) {
+    let mut cluster = site(3, 2, seed);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    let own = cluster.files(0);
+    give_names(&mut cluster, [0, 3, 4]);
+    cluster.restore_from(0, Some(1), &former);
+    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 3, 4]);
+    write(&mut cluster, 0, "new");
+    cluster.run_for(WHILE);
+    cluster.kill(0);
+    let restored = cluster.files(0);
+    cluster.put_files(0, own);
+    give_names(&mut cluster, [0, 1, 2]);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    (cluster, restored)
+}
+
+#[test]
+fn r111_a_release_beside_the_running_successor_decides_nothing() {
+    let (mut cluster, _) = predecessor_back_in_full(29);
+    (0..3).for_each(|machine| cluster.release(machine));
+    // The calls of the successor need some time to arrive.
+    cluster.set_apart(&[[0, 3], [0, 4]]);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(Duration::from_secs(4));
+    cluster.set_apart(&[]);
+    cluster.run_for(WHILE);
+    assert!((0..3).all(|machine| has_stopped(&cluster, machine)));
+    write(&mut cluster, 3, "later");
+}
+
+#[test]
+fn r111_a_release_of_a_part_decides_nothing() {
+    let mut cluster = recovered_with_new_members(30);
+    write(&mut cluster, 0, "new");
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    // The operator only reads the former data.
+    [0, 3, 4].into_iter().for_each(|machine| cluster.kill(machine));
+    (1..3).for_each(|machine| cluster.release(machine));
+    (1..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 1..3);
+    cluster.run_for(WHILE * 2);
+    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+}
+
+#[test]
+fn r111_the_cluster_that_an_operator_has_kept_last_wins() {
+    let (mut cluster, restored) = predecessor_back_in_full(31);
+    let stopped = |cluster: &Cluster| Vec::from_iter((0..5).filter(|machine| has_stopped(cluster, *machine)));
+    (3..5).for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.release(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    // The record outlasts the released directories.
+    for machine in 0..3 {
+        cluster.wipe(machine);
+        cluster.start(machine);
+        wait_for(&mut cluster, [machine]);
+        cluster.run_for(WHILE);
+    }
+    (3..5).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert_eq!(stopped(&cluster), [3, 4]);
+    assert!(problem(&cluster, 3).contains("an operator has kept cluster"));
+    write(&mut cluster, 0, "kept");
+
+    // The operator decides otherwise.
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.run_for(WHILE);
+    cluster.put_files(0, restored);
+    give_names(&mut cluster, [0, 3, 4]);
+    (3..5).for_each(|machine| cluster.release(machine));
+    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert_eq!(stopped(&cluster), [1, 2]);
+    assert!(has(&mut cluster, 0, "new"));
+}
+
+#[test]
+fn r111_one_directory_of_a_restore_that_was_given_up_stops_nothing() {
+    let mut cluster = site(3, 0, 32);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_from(0, Some(1), &former);
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    write(&mut cluster, 0, "mistake");
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    cluster.kill(0);
+    let abandoned = cluster.files(0);
+    cluster.wipe(0);
+    list(&mut cluster, 0, &[1, 2, 3]);
+    (1..3).for_each(|machine| cluster.release(machine));
+    (0..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..3);
+    cluster.run_for(WHILE);
+    cluster.put_files(0, abandoned);
+    list(&mut cluster, 0, &[]);
+    cluster.start(0);
+    cluster.run_for(WHILE);
+    assert!(has_stopped(&cluster, 0));
+    write(&mut cluster, 1, "kept");
 }
 
 #[test]

@@ -15,6 +15,10 @@ pub(super) const WHILE: Duration = Duration::from_secs(12);
 
 /// A cluster on the first `size` machines, and spare machines with the same flags.
 pub(super) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
+    site_with(size, spares, seed, false)
+}
+
+pub(super) fn site_with(size: usize, spares: usize, seed: u64, has_wall_clocks: bool) -> Cluster {
     let listed: Vec<usize> = (1..=size).collect();
     let mut cluster = Cluster::new(
         (1..=size + spares)
@@ -22,6 +26,7 @@ pub(super) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
             .collect(),
         seed,
     );
+    cluster.has_wall_clocks = has_wall_clocks;
     (0..size).for_each(|machine| cluster.start(machine));
     wait_for(&mut cluster, 0..size);
     cluster

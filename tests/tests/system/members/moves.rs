@@ -356,6 +356,7 @@ fn a_dead_majority_that_returns_stops_until_an_operator_decides() {
     for former in &mut site.former {
         assert_eq!(former.node.stop(), Exit::Code(0));
         std::fs::remove_file(former.data.join("stopped")).expect("the verdict");
+        assert!(former.data.join("rival").exists(), "nothing shows the release");
     }
     site.former.iter_mut().for_each(|former| former.node.start());
     site.former

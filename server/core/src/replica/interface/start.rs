@@ -15,7 +15,7 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 use crate::replica::shared::warnings::Reported;
 use crate::replica::types::config::ReplicaSettings;
-use crate::replica::types::stop::Stop;
+use crate::replica::types::stop::{Defeat, Stop};
 use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Restored};
 use raftkv_raft::simulation::{mark, mutant};
 
@@ -43,6 +43,8 @@ pub struct Found {
     pub loss: Option<DataLoss>,
     /// The verdict that an earlier process has stored.
     pub stop: Option<Stop>,
+    /// The cluster to which an earlier process has given way.
+    pub defeat: Option<Defeat>,
     /// What it remembers about damage to the state.
     pub damage: DamageRecord,
     /// Whether this process has just mended that state.
@@ -124,6 +126,8 @@ impl Replica {
                         reason: stop.explanation.clone(),
                     });
                     formed.core.presences.part = Part::Stopped(stop);
+                } else if let Some(defeat) = found.defeat.filter(|defeat| defeat.cluster == cluster) {
+                    formed.core.presences.released = Some((defeat.rival, defeat.at_us));
                 }
                 if let Some(origin) = found.origin {
                     formed.set_origin(now, origin);

@@ -463,7 +463,14 @@ pub(super) fn propose_with_roster(
     (membership, roster, version): (&Membership, &Roster, ClusterVersion),
     checks: ChangeChecks,
 ) -> Result<(), ChangeError> {
-    let roster = roster.following(core.members.current(), membership);
+    let mut roster = roster.following(core.members.current(), membership);
+    if let Some(now_us) = core
+        .clock
+        .own_wall_us(now)
+        .filter(|_| version > ClusterVersion::V1)
+    {
+        roster.date_places(core.members.current(), membership, now_us);
+    }
     assert!(
         version >= core.members.version(),
         "the cluster version never decreases"

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::{Address, Introduction, NodeId};
+use raftkv_protocol::{Address, ClusterId, Introduction, NodeId};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::members::is_only_voter;
@@ -63,6 +63,8 @@ pub(crate) struct Contender {
 pub(crate) struct Presences {
     pub(crate) incarnation: u64,
     pub(crate) part: Part,
+    /// The cluster to which this node had given way before an operator released it, with the time of that stop.
+    pub(crate) released: Option<(ClusterId, u64)>,
     /// Whether requests wait until a restored cluster has a second voter.
     pub(crate) awaits_second_voter: bool,
     pub(crate) next_telling: Time,
@@ -82,6 +84,7 @@ impl Presences {
         Presences {
             incarnation,
             part: if asks { Part::Asks } else { Part::Takes },
+            released: None,
             awaits_second_voter: false,
             next_telling: now,
             start_without_leader: Some(now),

@@ -8,7 +8,7 @@ use raftkv_protocol::{Address, Failure, NodeId, PeerMessage, Request, Response, 
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write};
 
 use super::restart::Restart;
-use super::stop::Stop;
+use super::stop::{Defeat, Stop};
 use crate::membership::Membership;
 use crate::replica::{
     DamageRecord, LogEvent, LookupNumber, Origin, Quarantine, SnapshotNumber, Token, WatchBegin,
@@ -139,6 +139,8 @@ pub enum Output {
     Probe { member: NodeId, address: Address },
     /// Store this verdict durably. Nothing waits for it.
     RecordStop(Box<Stop>),
+    /// Store it durably, after the stop that precedes it.
+    RecordDefeat(Defeat),
     /// Store this origin durably, before the next write of the log. Nothing waits for it.
     RecordOrigin(Origin),
     /// Log this line as a warning.

@@ -13,3 +13,14 @@ pub struct Stop {
     /// The evidence, and the choices of the operator.
     pub explanation: String,
 }
+
+/// The cluster to which a node has given way. Its record outlasts the file `stopped`, and so shows a release (R111).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Defeat {
+    /// The cluster of the node.
+    pub cluster: ClusterId,
+    /// The other cluster.
+    pub rival: ClusterId,
+    /// The time of the stop, in microseconds since 1970.
+    pub at_us: u64,
+}

@@ -140,6 +140,11 @@ impl World {
             Output::RecordStop(verdict) if self.script.is_some() => {
                 self.survives(id, stop::store(&self.machines[id.slot].disk, &verdict));
             }
+            Output::RecordDefeat(defeat) if self.script.is_some() => {
+                self.survives(id, stop::store_defeat(&self.machines[id.slot].disk, defeat));
+            }
+            // It follows a stop, which has been judged.
+            Output::RecordDefeat(_) => {}
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
             // A recovery has left these machines behind, and the world does not start them again as they are.

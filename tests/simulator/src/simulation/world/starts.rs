@@ -179,8 +179,8 @@ impl World {
         match Replica::new(start) {
             Ok(mut node) => {
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
-                // own clock. A script sets it itself.
-                if self.script.is_none() {
+                // own clock. A script can do without.
+                if self.script.as_ref().is_none_or(|script| script.has_wall_clocks) {
                     let origin_us = WORLD_BEGINS_US + self.now - local.0;
                     node.handle(local, Input::WallClock { origin_us });
                 }

@@ -8,7 +8,7 @@ use raftkv_protocol::{Address, ClusterId, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;
 
-use super::statements::Statements;
+use super::statements::{Said, Statements};
 
 /// The voters of a cluster, by what they say.
 #[derive(Debug, Default)]
@@ -61,17 +61,11 @@ impl<'a> Census<'a> {
         for member in members {
             let (name, is_own) = (&*member.name.0, member.address == *own.address);
             let said = statements.at(now, &member.address);
-            let account = said
-                .and_then(|said| said.account.as_ref())
-                .filter(|account| account.cluster == cluster);
+            let account = said.and_then(|said| said.account.as_ref().filter(|its| its.cluster == cluster));
+            let is_itself = |said: &Said| (said.cluster, said.identity) == (Some(cluster), member.identity);
             let (last, is_intact) = match is_own {
                 true => (own.last, own.has_log),
-                false => (
-                    account.map(|account| account.last),
-                    said.is_some_and(|said| {
-                        (said.cluster, said.identity) == (Some(cluster), member.identity)
-                    }),
-                ),
+                false => (account.map(|account| account.last), said.is_some_and(is_itself)),
             };
             let source = last.map(|last| Holder {
                 last,
@@ -119,18 +113,10 @@ impl<'a> Census<'a> {
 
     fn recovery(&self) -> String {
         if let (Some(one), Some(other)) = (self.fullest, self.other_history) {
-            let [one, other] = [one, other].map(
-                |Holder {
-                     last: (_, index),
-                     is_intact,
-                     name,
-                 }| {
-                    format!(
-                        "{name} (entry {index}{})",
-                        if is_intact { "" } else { ", with --salvage" }
-                    )
-                },
-            );
+            let [one, other] = [one, other].map(|holder| {
+                let flag = if holder.is_intact { "" } else { ", with --salvage" };
+                format!("{} (entry {}{flag})", holder.name, holder.last.1)
+            });
             return format!(
                 "run `server recover --new-cluster` on copies of the data directories of {one} and {other}, compare their keys, \
                  and continue with one: each history can have writes that the other lacks, so keep all directories"
@@ -161,33 +147,19 @@ impl<'a> Census<'a> {
             steps.extend((!names.is_empty()).then(|| format!("{before}{}{after}", names.join(", "))));
         };
         name(&self.lost, "the data is damaged or lost on ", "");
-        name(
-            &self.foreign,
-            "another cluster runs on ",
-            ", so check first whether it has replaced this one",
-        );
+        let check = ", so check first whether it has replaced this one";
+        name(&self.foreign, "another cluster runs on ", check);
         name(&self.suspended, "see the status of the suspended ", "");
         let can_return = self.voting + self.silent.len() + self.suspended.len() >= self.needed();
-        name(
-            &self.silent,
-            "start ",
-            if can_return {
-                ""
-            } else {
-                ", which may have the newest data"
-            },
-        );
+        let worth = (!can_return).then_some(", which may have the newest data");
+        name(&self.silent, "start ", worth.unwrap_or_default());
         let recovery = self.recovery();
         steps.push(match (can_return, self.has_lost_itself) {
             (true, _) => format!("if the majority is lost for ever, {recovery}"),
             (false, true) => format!("put the data of this node back, or {recovery}"),
             (false, false) => format!("put that data back, or {recovery}"),
         });
-        format!(
-            "{} of {} voters must run with their data: {}",
-            self.needed(),
-            self.count,
-            steps.join("; ")
-        )
+        let (needed, count, steps) = (self.needed(), self.count, steps.join("; "));
+        format!("{needed} of {count} voters must run with their data: {steps}")
     }
 }

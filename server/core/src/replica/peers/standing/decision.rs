@@ -136,19 +136,20 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
 /// files or flags, and then a successor (R110). `joined` has the addresses through which it joins.
 pub(super) fn home<'a>(
     node: &Introduction,
-    (of_files, joined): (Option<ClusterId>, &[Address]),
+    of_files: Option<ClusterId>,
+    joined: &[Address],
     statements: &'a Statements,
     now: Time,
 ) -> Option<&'a Introduced> {
     let is_peer = |member: &Member| others(node).any(|(_, address)| *address == member.address);
-    // A restored cluster without any listed peer is a drill that has used this machine.
-    let is_drill = |list: &Introduced| {
+    // The node has no records. If its flags name no member of a restored cluster, that may be a drill.
+    let is_unnamed = |list: &Introduced| {
         !list.predecessors.is_empty() && others(node).next().is_some() && !list.members().iter().any(is_peer)
     };
     let running = || {
         statements.lists().filter(|(list, _)| {
             let is_meant = joined.contains(&list.node.address)
-                || (list.has_place_of(node) && (!is_drill(list) || mutant("empty_node_joins_a_drill")));
+                || (list.has_place_of(node) && (!is_unnamed(list) || mutant("empty_node_joins_a_drill")));
             is_meant && now.since(list.at) < ALIVE
         })
     };

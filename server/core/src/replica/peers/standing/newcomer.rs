@@ -12,7 +12,7 @@ mod rejoining;
 
 use std::collections::BTreeSet;
 
-use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Statement};
+use raftkv_protocol::internal::{Account, Condition, Decisions, NodeMessage, Occasion, Statement};
 use raftkv_protocol::{
     Address, ClusterId, ClusterVersion, Introduction, JoinRequest, JoinRequestPath, Member,
     MembershipMessage, MembershipStatus, NodeId, PeerMessage, VersionMessage,
@@ -63,19 +63,13 @@ impl Newcomer {
         ours.peers.sort();
         let (mut statements, mut rejoining) = (Statements::default(), Rejoining::default());
         rejoining.may_repair = settings.may_repair;
-        for address in settings
-            .contacts
-            .iter()
-            .filter(|address| !is_listed(&ours, address))
-        {
+        let contacts = settings.contacts.iter();
+        for address in contacts.filter(|address| !is_listed(&ours, address)) {
             statements.await_answer(now, address);
         }
         Newcomer {
             peers: others(&ours).cloned().collect(),
-            join: settings
-                .join
-                .as_ref()
-                .map(|_| settings.join_addresses().collect()),
+            join: Some(settings.join_addresses().collect()).filter(|_| settings.join.is_some()),
             removed_from: None,
             statements,
             listening_until: now.after(settings.founding_wait),
@@ -117,8 +111,8 @@ impl Newcomer {
     /// The list of the cluster in which it asks for its place.
     fn home<'a>(&self, statements: &'a Statements, now: Time) -> Option<&'a Introduced> {
         let of_files = self.rejoining.remains().map(|remains| remains.membership.cluster);
-        let hints = (of_files, self.join.as_deref().unwrap_or_default());
-        home(&self.ours, hints, statements, now).filter(|_| self.rejoining.may_repair)
+        let joined = self.join.as_deref().unwrap_or_default();
+        home(&self.ours, of_files, joined, statements, now).filter(|_| self.rejoining.may_repair)
     }
 
     /// Handles an input. Returns the first entry of the log if a member has let this node in.
@@ -217,7 +211,7 @@ impl Newcomer {
             self.await_members(now, theirs, &formed.members);
         }
         let home = self.home(&self.statements, now);
-        self.rejoining.poll(now, &self.ours, (&self.statements, home));
+        self.rejoining.poll(now, &self.ours, &self.statements, home);
         if self.join.is_some() || is_unused {
             return;
         }
@@ -238,12 +232,8 @@ impl Newcomer {
         let others = members.iter().filter(|member| member.identity != sender.identity);
         let others = others.map(|member| (&member.name, &member.address));
         for (name, address) in others.chain([(&sender.name, &sender.address)]) {
-            if self
-                .ours
-                .peers
-                .iter()
-                .all(|peer| peer.0 != *name && peer.1 != *address)
-            {
+            let mut listed = self.ours.peers.iter();
+            if listed.all(|peer| peer.0 != *name && peer.1 != *address) {
                 self.statements.await_answer(now, address);
             }
         }
@@ -263,7 +253,7 @@ impl Newcomer {
     ) -> Option<Bootstrapped> {
         self.polled_at = now;
         let home = self.home(&self.statements, now);
-        self.rejoining.poll(now, &self.ours, (&self.statements, home));
+        self.rejoining.poll(now, &self.ours, &self.statements, home);
         if now >= self.next_introduction {
             let jittered = REPEAT_INTERVAL * rng.u32(750..=1250) / 1000;
             // A founder listens only for a short time, and must hear of these files in it.
@@ -271,7 +261,7 @@ impl Newcomer {
             if now < self.listening_until {
                 self.next_introduction = self.next_introduction.min(self.listening_until);
             }
-            self.repeat_requests(now, out);
+            self.repeat_requests(now, home, out);
             if let Some(event) = self.log_event(now) {
                 self.logged.log(now, event, out);
             }
@@ -288,8 +278,7 @@ impl Newcomer {
         Some(Bootstrapped::new(ClusterId(rng.u64(1..)), members, version))
     }
 
-    fn repeat_requests(&self, now: Time, out: &mut Outbox) {
-        let home = self.home(&self.statements, now);
+    fn repeat_requests(&self, now: Time, home: Option<&Introduced>, out: &mut Outbox) {
         for (member, request) in self.rejoining.requests(&self.ours, home) {
             self.report_version(member, out);
             out.send(member, request);
@@ -333,6 +322,8 @@ impl Newcomer {
             rival: None,
             is_claimed: false,
             misses: Vec::new(),
+            decisions: Decisions::default(),
+            released: None,
         };
         let occasion = Occasion::AsksToJoin(introduction);
         let statement = Box::new(Statement { occasion, account });

@@ -2,16 +2,19 @@
 //!
 //! | a cluster gives way to | because |
 //! |---|---|
-//! | its successor at the place of a member, if that has accepted a write | an operator has declared this cluster dead (R110) |
+//! | a cluster that shares a place with it, and that an operator has kept instead | the operator has decided (R111) |
+//! | its successor with a write, at the place of a member or with a majority that lists one | an operator has declared this cluster dead (R110) |
 //! | a majority that lists one of its nodes, unless that is a drill, or the predecessor of a cluster with a write | the other cluster can accept writes |
 //! | a single such member, if one node has founded it within the last hour | the founder may have lost its disk |
 //! | the cluster to which one of its members gives way at present, unless that may defend an address which the cluster has left | it stops as a whole (R111) |
 
+use std::cmp::Ordering;
+
+use raftkv_protocol::internal::{Account, Decisions};
 use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
-use super::decision::is_listed;
 use super::statements::{Introduced, Said, Statements, has_place};
 use crate::membership::Membership;
 
@@ -29,10 +32,7 @@ pub(super) struct OwnLog<'a> {
     pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
     pub(super) has_written: Option<bool>,
-    /// Whether this node has replaced a member at its address, as an empty one does without an operator.
-    pub(super) has_rejoined: bool,
-    /// Whether its first members had one with the name and the address of this node.
-    pub(super) had_this_place_first: bool,
+    pub(super) decisions: &'a Decisions,
     /// Whether this node has founded it alone, a short time ago.
     pub(super) is_young: bool,
 }
@@ -44,13 +44,14 @@ pub(super) struct Rival {
     /// The address of one of its nodes.
     pub(super) address: Address,
     pub(super) ground: Ground,
+    /// Whether a majority of it lists this node.
+    pub(super) is_claimed: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ground {
+    Dismissed,
     Successor,
-    /// A majority of a successor lists this node.
-    SuccessorHere,
     /// A majority of a predecessor runs, and this cluster has no write.
     Predecessor,
     Majority,
@@ -62,11 +63,8 @@ pub(super) enum Ground {
 /// Returns whether any statement could lead to a [`rival`].
 pub(super) fn is_contested(cluster: ClusterId, statements: &Statements, now: Time) -> bool {
     statements.fresh(now).any(|(_, said)| {
-        said.cluster.is_some_and(|theirs| theirs != cluster)
-            || said
-                .account
-                .as_ref()
-                .is_some_and(|account| account.rival.is_some())
+        let has_rival = said.account.as_ref().is_some_and(|its| its.rival.is_some());
+        has_rival || said.cluster.is_some_and(|theirs| theirs != cluster)
     })
 }
 
@@ -75,109 +73,138 @@ pub(super) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
     members.iter().any(|member| identities.contains(&member.identity))
 }
 
-/// Returns whether a predecessor has given the place of a recovered node to a member that the recovery did not know. That is
-/// the later record: an operator has kept the predecessor. A backup can be older than such a member, so it proves nothing.
-fn has_replaced(members: &[Member], node: &Introduction, predecessors: &[NodeId]) -> bool {
-    let mut there = members
-        .iter()
-        .filter(|member| member.name == node.name && member.address == node.address);
-    there.any(|member| !predecessors.contains(&member.identity))
+/// Returns whether a majority of the voters agrees.
+pub(super) fn is_majority(members: &[Member], agrees: impl Fn(&Member) -> bool) -> bool {
+    let voters = members.iter().filter(|member| member.voter);
+    voters.clone().filter(|voter| agrees(voter)).count() * 2 > voters.count()
+}
+
+/// Returns whether a successor has got the place of this node after this cluster. Otherwise it is a drill, to whose machine
+/// the node has come. A node that its own configuration does not have at this address is just coming.
+fn has_inherited(node: &Introduction, own: &OwnLog<'_>, theirs: &Decisions) -> bool {
+    let mut there = own.members.at_place(&node.name, &node.address);
+    let is_later = theirs.places.get(&node.address) >= own.decisions.places.get(&node.address);
+    there.any(|member| member.identity == node.identity)
+        && (is_later || mutant("drill_taken_for_a_successor"))
 }
 
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
 pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
     let will_stop = said.account.is_some() && list.has_place_of(node);
     planted!("successor_gives_way_to_the_dead" => return false);
-    let is_recovered = own.origin == Some(own.members.cluster.0);
-    let is_overruled = is_recovered && has_replaced(list.members(), node, &own.predecessors);
     own.has_written != Some(false)
         && has_any(list.members(), &own.predecessors)
         && (said.has_given_way() || will_stop)
-        && !is_overruled
 }
 
-pub(super) fn rival(
-    node: &Introduction,
-    own: &OwnLog<'_>,
-    statements: &Statements,
-    now: Time,
-) -> Option<Rival> {
-    let strangers = || {
-        statements.fresh(now).filter_map(|(address, said)| {
-            let cluster = said.cluster.filter(|cluster| *cluster != own.members.cluster)?;
-            let list = said.recent(now).filter(|list| !list.is_unused())?;
-            Some((cluster, address, said, list))
-        })
-    };
-    let is_successor = |list: &Introduced| has_any(&own.members.members, &list.predecessors);
-    let is_in_use =
-        |said: &Said| said.account.as_ref().is_some_and(|its| its.has_written) && !said.has_given_way();
-    // A successor that lists this node is a drill to whose machine it has come, unless it may have rejoined the wrong cluster.
-    let is_drill = |address, said, list: &Introduced| {
-        let is_later = own.has_rejoined && !list.predecessors.contains(&node.identity);
-        let may_have_strayed = (is_later || mutant("drill_taken_for_a_successor"))
-            && (own.had_this_place_first || is_listed(node, address));
-        let is_heir = may_have_strayed && is_in_use(said) && !mutant("successor_taken_for_a_drill");
-        is_successor(list) && !is_heir && !mutant("drill_claims_a_member")
-    };
-    let claims = || {
-        strangers().filter(|(_, address, said, list)| {
-            list.has_place_of(node) && !is_drill(address, said, list) && !yields(node, own, said, list)
-        })
-    };
-    let has_majority = |cluster: ClusterId, list: &Introduced| {
-        let voters = list.members().iter().filter(|member| member.voter);
-        let agrees = |voter: &&Member| {
-            claims().any(|(of, _, said, _)| (of, said.identity) == (cluster, voter.identity))
-        };
-        voters.clone().filter(agrees).count() * 2 > voters.count()
-    };
-    let successor = strangers().find(|(cluster, address, said, list)| {
-        let is_in_place =
-            has_place(&own.members.members, &said.name, address) || mutant("drill_stops_its_original");
-        let is_recovered = list
-            .restore
-            .as_ref()
-            .is_some_and(|restore| restore.origin == cluster.0);
-        let is_overruled = is_recovered && has_replaced(&own.members.members, &list.node, &list.predecessors);
-        is_in_use(said) && is_in_place && is_successor(list) && !is_overruled
-    });
-    planted!("predecessor_serves_on" => let successor = None);
-    let majority = || claims().find(|(cluster, .., list)| has_majority(*cluster, list));
-    let one = || claims().find(|_| own.is_young || mutant("minority_stops_an_agreed_cluster"));
-    let heard = (successor.zip(Some(Ground::Successor)))
-        .or_else(|| majority().zip(Some(Ground::Majority)))
-        .or_else(|| one().zip(Some(Ground::OneMember)))
-        .map(|((cluster, address, _, list), ground)| Rival {
-            cluster,
-            address: address.clone(),
-            ground: match ground {
-                Ground::Majority if has_any(list.members(), &own.predecessors) => Ground::Predecessor,
-                Ground::Majority if is_successor(list) => Ground::SuccessorHere,
-                ground => ground,
-            },
-        });
-    planted!("cluster_gives_way_in_part" => return heard);
-    heard.or_else(|| {
-        let is_fellow = |(address, said): &(&Address, &Said)| {
-            // An outdated process defends addresses that the cluster may have left, so only a claim to its own counts.
-            let is_current = said
-                .residence()
-                .is_some_and(|seen| seen.entry >= own.members_entry);
-            let is_claimed = said.account.as_ref().is_some_and(|account| account.is_claimed)
-                && has_place(&own.members.members, &said.name, address)
-                && !mutant("claim_to_an_outdated_member_ignored");
-            said.cluster == Some(own.members.cluster)
-                && has_any(&own.members.members, &[said.identity])
-                && (is_current || is_claimed || mutant("verdict_of_an_outdated_member_followed"))
-        };
-        let mut fellows = statements.fresh(now).filter(is_fellow);
-        let (cluster, address) = fellows.find_map(|(_, said)| said.account.as_ref()?.rival.clone())?;
-        Some(Rival {
-            cluster,
+/// A running node of another cluster.
+#[derive(Clone, Copy)]
+struct Stranger<'a> {
+    cluster: ClusterId,
+    address: &'a Address,
+    said: &'a Said,
+    list: &'a Introduced,
+}
+
+impl Stranger<'_> {
+    /// Compares the times at which its cluster and this one have dismissed each other. An operator has kept the later one.
+    fn dismissal(self, own: &OwnLog<'_>) -> Ordering {
+        planted!("release_forgotten" => return Ordering::Equal);
+        let theirs = self.said.account.as_ref().map(|its| &its.decisions.dismissed);
+        let theirs = theirs.and_then(|dismissed| dismissed.get(&own.members.cluster));
+        theirs.cmp(&own.decisions.dismissed.get(&self.cluster))
+    }
+
+    fn is_at_a_place_of(self, members: &[Member]) -> bool {
+        has_place(members, &self.said.name, self.address)
+    }
+
+    fn is_successor(self, own: &OwnLog<'_>) -> bool {
+        has_any(&own.members.members, &self.list.predecessors)
+    }
+
+    /// Its account, if its cluster has accepted a write and has not stopped.
+    fn in_use(&self) -> Option<&Account> {
+        let account = self.said.account.as_ref();
+        account.filter(|its| its.has_written && !self.said.has_given_way())
+    }
+
+    /// Returns whether its list has this node, and that counts.
+    fn claims(self, node: &Introduction, own: &OwnLog<'_>) -> bool {
+        // The first entry of a restored cluster has an address of the backup, so only a list with its speaker counts.
+        let account = self
+            .in_use()
+            .filter(|_| self.is_at_a_place_of(self.list.members()));
+        let is_heir = account.is_some_and(|its| has_inherited(node, own, &its.decisions));
+        let is_drill = self.is_successor(own) && (!is_heir || mutant("successor_taken_for_a_drill"));
+        self.list.has_place_of(node)
+            && (!is_drill || mutant("drill_claims_a_member"))
+            && !yields(node, own, self.said, self.list)
+    }
+}
+
+pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, now: Time) -> Option<Rival> {
+    let strangers = table.fresh(now).filter_map(|(address, said)| {
+        Some(Stranger {
+            cluster: said.cluster.filter(|cluster| *cluster != own.members.cluster)?,
+            list: said.recent(now).filter(|list| !list.is_unused())?,
             address,
-            ground: Ground::Fellow,
+            said,
         })
+    });
+    let strangers = Vec::from_iter(strangers.filter(|one| one.dismissal(own).is_ge()));
+    let claims = Vec::from_iter(strangers.iter().filter(|one| one.claims(node, own)));
+    let is_in_place = |one: &Stranger<'_>| one.is_at_a_place_of(&own.members.members);
+    let kept = strangers.iter().find(|one| {
+        let shares_a_place = one.list.has_place_of(node) || is_in_place(one);
+        one.dismissal(own).is_gt() && shares_a_place && !mutant("dismissed_cluster_serves_on")
+    });
+    let successor = strangers.iter().find(|one| {
+        let is_in_place = is_in_place(one) || mutant("drill_stops_its_original");
+        one.in_use().is_some() && is_in_place && one.is_successor(own) && !mutant("predecessor_serves_on")
+    });
+    let majority = claims.iter().find(|one| {
+        let running = claims.iter().filter(|other| other.cluster == one.cluster);
+        let running = Vec::from_iter(running.map(|other| other.said.identity));
+        is_majority(one.list.members(), |voter| running.contains(&voter.identity))
+    });
+    let (one, ground) = match (kept, successor, majority, claims.first()) {
+        (Some(one), ..) => (one, Ground::Dismissed),
+        (_, Some(one), ..) => (one, Ground::Successor),
+        (.., Some(one), _) if has_any(one.list.members(), &own.predecessors) => (*one, Ground::Predecessor),
+        (.., Some(one), _) if one.is_successor(own) => (*one, Ground::Successor),
+        (.., Some(one), _) => (*one, Ground::Majority),
+        (.., Some(one)) if own.is_young || mutant("minority_stops_an_agreed_cluster") => {
+            (*one, Ground::OneMember)
+        }
+        _ => return rival_of_a_fellow(own, table, now),
+    };
+    Some(Rival {
+        cluster: one.cluster,
+        address: one.address.clone(),
+        is_claimed: (kept.is_some() || majority.is_some()) && one.list.has_place_of(node),
+        ground,
+    })
+}
+
+fn rival_of_a_fellow(own: &OwnLog<'_>, statements: &Statements, now: Time) -> Option<Rival> {
+    planted!("cluster_gives_way_in_part" => return None);
+    let (cluster, address) = statements.fresh(now).find_map(|(address, said)| {
+        let (account, members) = (said.account.as_ref()?, &own.members.members);
+        // An outdated process defends addresses that the cluster may have left, so only a claim to its own counts.
+        let is_current = said.residence().is_some_and(|at| at.entry >= own.members_entry);
+        let is_claimed = account.is_claimed && has_place(members, &said.name, address);
+        let counts = is_current
+            || (is_claimed && !mutant("claim_to_an_outdated_member_ignored"))
+            || mutant("verdict_of_an_outdated_member_followed");
+        let is_fellow = said.cluster == Some(own.members.cluster) && has_any(members, &[said.identity]);
+        account.rival.clone().filter(|_| is_fellow && counts)
+    })?;
+    Some(Rival {
+        cluster,
+        address,
+        ground: Ground::Fellow,
+        is_claimed: false,
     })
 }
 
@@ -186,7 +213,10 @@ impl Rival {
     pub(super) fn explanation(&self, node: &Introduction) -> String {
         let (Rival { cluster, address, .. }, name) = (self, &node.name);
         let evidence = match self.ground {
-            Ground::Successor | Ground::SuccessorHere => format!(
+            Ground::Dismissed => {
+                format!("an operator has kept cluster {cluster} at {address} instead of this cluster")
+            }
+            Ground::Successor => format!(
                 "cluster {cluster} at {address} was recovered or restored from this cluster, and has accepted writes"
             ),
             Ground::Predecessor => format!(
@@ -204,10 +234,8 @@ impl Rival {
                 )
             }
         };
-        let verb = match self.ground {
-            Ground::Successor | Ground::Fellow => "add",
-            Ground::SuccessorHere | Ground::Predecessor | Ground::Majority | Ground::OneMember => "replace",
-        };
+        let is_listed = self.is_claimed || self.ground == Ground::OneMember;
+        let verb = if is_listed { "replace" } else { "add" };
         format!(
             "{evidence}. This cluster has stopped, and keeps its files. To keep its data, stop that cluster, stop all nodes \
              of this one, delete the file `stopped` in each data directory, and start them. To keep that cluster, switch \

@@ -126,10 +126,8 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
         Input::Peer(PeerMessage::Membership(JoinRequest(request))) => (&request.introduction, None, true),
         Input::Message(Rejoin(RejoinMessage::Request { introduction, .. })) => (&**introduction, None, true),
         Input::Peer(PeerMessage::Membership(Present(one))) => {
-            return Some((
-                &one.address,
-                said(one.identity, &one.name, Some(one.cluster), None),
-            ));
+            let said = said(one.identity, &one.name, Some(one.cluster), None);
+            return Some((&one.address, said));
         }
         _ => return None,
     };
@@ -141,10 +139,8 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
         predecessors: Vec::new(),
         at: now,
     });
-    Some((
-        &node.address,
-        said(node.identity, &node.name, cluster, introduced),
-    ))
+    let said = said(node.identity, &node.name, cluster, introduced);
+    Some((&node.address, said))
 }
 
 impl Statements {
@@ -173,11 +169,7 @@ impl Statements {
             if let Some(introduced) = &mut said.introduced {
                 introduced.predecessors = predecessors;
             }
-            let list = said
-                .introduced
-                .as_ref()
-                .filter(|_| said.cluster.is_some())
-                .cloned();
+            let list = said.cluster.and(said.introduced.as_ref()).cloned();
             self.row(now, address)?.record(now, said)?;
             self.last_list = list.or(self.last_list.take());
         }
@@ -216,6 +208,14 @@ impl Statements {
     /// The statement from an address, if it still counts.
     pub(super) fn at(&self, now: Time, address: &Address) -> Option<&Said> {
         self.rows.get(address)?.fresh(now)
+    }
+
+    /// The account of a member, if it speaks from its address.
+    pub(super) fn account(&self, now: Time, of: &Member) -> Option<&Account> {
+        let said = self
+            .at(now, &of.address)
+            .filter(|said| said.identity == of.identity);
+        said?.account.as_ref()
     }
 
     /// The last statement from an address, however old.

@@ -44,6 +44,8 @@ pub struct Script {
     pub cuts_asked: BTreeMap<usize, Index>,
     /// The defaults with which processes start.
     pub history_defaults: HistoryDefaults,
+    /// Whether processes start with the time of day.
+    pub has_wall_clocks: bool,
     /// Whether forwarding connections break right after they have delivered a request.
     pub breaks_forwards: bool,
     /// Whether forwarding connections fail.

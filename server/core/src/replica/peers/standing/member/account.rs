@@ -10,8 +10,7 @@ use raftkv_raft::{self as raft, Index, Time};
 
 use super::super::census::{Adviser, Census};
 use super::super::decision::Own;
-use super::super::rivals::{Ground, OwnLog};
-use super::super::statements::has_place;
+use super::super::rivals::{Ground, OwnLog, is_majority};
 use crate::membership::Membership;
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
@@ -51,11 +50,8 @@ impl Core {
     /// A recovery or a restore lists the members of the former cluster as removed, last, in its bootstrap entry.
     fn predecessors(&self) -> Vec<NodeId> {
         let removed = self.first_members().into_iter().flat_map(|first| first.removed);
-        removed
-            .rev()
-            .take(MAX_ADDRESSES)
-            .map(|member| member.identity)
-            .collect()
+        let latest = removed.rev().take(MAX_ADDRESSES);
+        latest.map(|member| member.identity).collect()
     }
 }
 
@@ -89,12 +85,13 @@ impl Peers {
     fn state(&self, core: &Core, to: &Address, occasion: Occasion, out: &mut Outbox) {
         let pair = |id: raft::EntryId| (id.term.0, id.index.get());
         // Members pass on only what they hear themselves, so a verdict cannot outlive its evidence by going in a circle.
-        let rival = self
-            .member
-            .rival
-            .as_ref()
-            .filter(|rival| rival.ground != Ground::Fellow);
-        let claims = [Ground::SuccessorHere, Ground::Predecessor, Ground::Majority];
+        let rival = self.member.rival.as_ref();
+        let rival = rival.filter(|rival| rival.ground != Ground::Fellow);
+        let mut decisions = core.members.roster().decisions.clone();
+        if core.raft.leader().is_none() || !core.mode().votes {
+            // A minority stops no other cluster.
+            decisions.dismissed.clear();
+        }
         let account = Account {
             cluster: core.members.current().cluster,
             last: pair(core.raft.last()),
@@ -108,8 +105,10 @@ impl Peers {
             has_written: self.has_written(core),
             first_revision: self.member.restoring.first_revision(),
             rival: rival.map(|rival| (rival.cluster, rival.address.clone())),
-            is_claimed: rival.is_some_and(|rival| claims.contains(&rival.ground)),
+            is_claimed: rival.is_some_and(|rival| rival.is_claimed),
             misses: self.member.misses.clone(),
+            decisions,
+            released: core.presences.released,
         };
         let statement = Box::new(Statement { occasion, account });
         out.send(to, NodeMessage::Statement(statement));
@@ -130,31 +129,27 @@ impl Peers {
     /// Returns whether this node has applied every committed entry. As in an election, no log of a majority may be newer.
     fn is_up_to_date(&self, core: &Core, now: Time) -> bool {
         let (members, last) = (core.members.current(), core.raft.last());
-        let is_not_ahead = |voter: &&Member| {
-            let said = self.statements.at(now, &voter.address);
-            let account =
-                said.and_then(|said| said.account.as_ref().filter(|_| said.identity == voter.identity));
+        let is_not_ahead = |voter: &Member| {
+            let account = self.statements.account(now, voter);
             voter.identity == core.config.introduction.identity
                 || account.is_some_and(|account| account.last <= (last.term.0, last.index.get()))
                 || mutant("lagging_node_sees_no_write")
         };
-        let voters = members.members.iter().filter(|member| member.voter);
         core.applied() == last.index
             && members.outgoing.is_none()
-            && voters.clone().filter(is_not_ahead).count() * 2 > voters.count()
+            && is_majority(&members.members, is_not_ahead)
     }
 
     /// The facts on which the decision about this node depends.
     pub(super) fn own<'a>(&'a self, core: &'a Core, now: Time) -> Own<'a> {
         let restoring = &self.member.restoring;
-        let (first, ours) = (core.first_members(), &core.config.introduction);
-        let has_founded_alone = first.as_ref().is_some_and(|first| {
+        let has_founded_alone = core.first_members().is_some_and(|first| {
             first.removed.is_empty() && first.members.len() == 1 && first.member(core.raft.id()).is_some()
         });
         // A node that has stopped only follows its rival.
         let is_stopped = core.presences.stop().is_some();
         Own {
-            node: ours,
+            node: &core.config.introduction,
             joins: core.config.join.is_some(),
             peers: if is_stopped { &[] } else { &restoring.peers },
             listening_until: restoring.listening_until,
@@ -168,9 +163,7 @@ impl Peers {
                     true => Some(true),
                     false => (restoring.is_unused() || self.is_up_to_date(core, now)).then_some(false),
                 },
-                has_rejoined: core.members.roster().has_rejoined(ours.identity),
-                had_this_place_first: first
-                    .is_some_and(|first| has_place(&first.members, &ours.name, &ours.address)),
+                decisions: &core.members.roster().decisions,
                 is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,
             }),
         }
@@ -185,9 +178,7 @@ impl Peers {
         voters: &BTreeSet<raft::NodeId>,
     ) -> bool {
         let misses = |one: raft::NodeId, other: raft::NodeId| {
-            let said = core
-                .address_of(one)
-                .and_then(|address| self.statements.at(now, address));
+            let said = core.address_of(one).and_then(|at| self.statements.at(now, at));
             let misses = match one == core.raft.id() {
                 true => Some(&self.member.misses),
                 false => said.and_then(|said| Some(&said.account.as_ref()?.misses)),
@@ -223,9 +214,8 @@ impl Peers {
             said.cluster == Some(cluster) && said.condition() == Some(Condition::Stopped(stopped))
         });
         let own = core.presences.stop().filter(|stop| stop.cause == stopped);
-        let name = other
-            .map(|said| &said.name)
-            .or(own.map(|_| &core.config.introduction.name))?;
+        let own = own.map(|_| &core.config.introduction.name);
+        let name = other.map(|said| &said.name).or(own)?;
         Some(WarningKind::LostWrites.warning(format!(
             "the cluster has lost acknowledged writes, which {name} still has: keep its data directory, and follow its status"
         )))

@@ -56,14 +56,10 @@ impl Core {
 
     /// The message with which a founder creates its log; `None`: this node does not know the bootstrap entry.
     fn bootstrap_for(&self, to: NodeId) -> Option<PeerMessage> {
-        let (cluster, configuration) = (
-            self.members.current().cluster,
-            self.members.bootstrap_payload()?.to_vec(),
-        );
         Some(PeerMessage::Bootstrap(Bootstrap {
             to,
-            cluster,
-            configuration,
+            cluster: self.members.current().cluster,
+            configuration: self.members.bootstrap_payload()?.to_vec(),
         }))
     }
 
@@ -160,10 +156,7 @@ impl Peers {
 
     /// Relays a join request to the leader.
     fn relay(&self, core: &Core, theirs: &Introduction, out: &mut Outbox) {
-        if let Some(to) = core
-            .leader_address()
-            .filter(|_| core.raft.role() != RoleName::Leader)
-        {
+        if let (Some(to), false) = (core.leader_address(), core.raft.role() == RoleName::Leader) {
             let (identity, highest) = (theirs.identity, self.statements.highest_version(theirs.identity));
             send_version(to, VersionMessage::NewNode { identity, highest }, out);
             let (introduction, way) = (theirs.clone(), JoinRequestPath::Relayed);
@@ -182,10 +175,8 @@ impl Peers {
             mark("member came back without its log");
             return None;
         }
-        if core
-            .first_members()
-            .is_some_and(|first| first.member(node).is_some())
-        {
+        let first = core.first_members();
+        if first.is_some_and(|first| first.member(node).is_some()) {
             return core.bootstrap_for(identity);
         }
         // Only the leader knows whether the node has acknowledged entries before. An uncommitted configuration may be rolled
@@ -203,10 +194,8 @@ impl Peers {
     /// Returns whether to admit a new node automatically: this node bootstrapped alone and was restarted with
     /// `--peers`, and both nodes list each other. Or both were restored from one backup.
     pub(crate) fn is_wanted_peer(&self, core: &Core, theirs: &Introduction) -> bool {
-        let (ours, peer) = (
-            &core.config.introduction,
-            (theirs.name.clone(), theirs.address.clone()),
-        );
+        let ours = &core.config.introduction;
+        let peer = (theirs.name.clone(), theirs.address.clone());
         may_grow(core.members.bootstrap_payload().as_ref())
             && !matches!(core.presences.part, Part::Waits { .. })
             && (self.member.restoring.copies.contains(&peer) || (lists(ours, theirs) && lists(theirs, ours)))

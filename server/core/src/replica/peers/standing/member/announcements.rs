@@ -54,6 +54,7 @@ impl Peers {
             ASK_INTERVAL
         };
         core.presences.next_telling = now.after(interval);
+        self.record_release(core, now);
         let ours = &core.config.introduction;
         let members = core.members.current().everyone().map(|member| member.identity);
         let mut others = BTreeSet::from_iter(members.filter(|member| *member != ours.identity));
@@ -206,11 +207,8 @@ impl Peers {
     /// Judges a process by the one that is known to be alive, if there is one.
     fn judge_by_life(&mut self, core: &mut Core, now: Time, presence: &Presence, stored: Address) -> Ruling {
         let process = (presence.identity, presence.address.clone());
-        let is_copy = self
-            .member
-            .copies
-            .get(&process)
-            .is_some_and(|last| last.is_none() || self.last_entry_at(&process.1) <= *last);
+        let copy = self.member.copies.get(&process);
+        let is_copy = copy.is_some_and(|last| last.is_none() || self.last_entry_at(&process.1) <= *last);
         if is_copy && presence.address != stored && !mutant("copy_forgotten_by_the_members") {
             self.hear_copy(presence, now);
             return Ruling::Duplicate(stored);

@@ -4,6 +4,7 @@
 //! account.rs        what this node says about itself
 //! announcements.rs  which process has the identity of a member
 //! admission.rs      join requests of newcomers; replacement.rs has those for the place of a member
+//! release.rs        the record that an operator has kept this cluster
 //! restoring.rs      the beginning of a restored or recovered cluster
 //! ```
 //! **A cluster of one without writes rejoins,** like a node with damaged files, if a majority lists the node. Written data
@@ -12,6 +13,7 @@
 mod account;
 mod admission;
 mod announcements;
+mod release;
 pub(crate) mod replacement;
 mod restoring;
 
@@ -36,7 +38,7 @@ use crate::replica::shared::members::{may_grow, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 use crate::replica::types::restart::Restart;
-use crate::replica::types::stop::Stop;
+use crate::replica::types::stop::{Defeat, Stop};
 use crate::replica::{LogEvent, Output, Warning, WarningKind};
 
 /// What a member keeps besides the statements of others.
@@ -52,6 +54,8 @@ pub(crate) struct Insider {
     misses: Vec<NodeId>,
     /// The cluster to which this one gives way, while the statements show it.
     rival: Option<Rival>,
+    /// The number of running members that an operator has released, and the time of its last change.
+    released: (usize, Time),
     /// The addresses at which known copies have run, and their last entries. A longer log there is another directory.
     copies: BTreeMap<(NodeId, Address), Option<(u64, u64)>>,
     /// The last announcement of a known copy, with its time.
@@ -80,6 +84,7 @@ impl Insider {
             next_admission: Time(0),
             misses: Vec::new(),
             rival: None,
+            released: (0, now),
             copies: BTreeMap::new(),
             copy_heard: None,
             restoring: Restoring::new(core, now),
@@ -119,11 +124,15 @@ impl Peers {
                 planted!("second_cluster_of_several_serves_on" if !core.is_bootstrapped_alone() => return);
                 if !has_given_way {
                     mark("a second cluster gave way");
-                    core.stop(
-                        StopCause::GaveWay,
-                        rival.explanation(&core.config.introduction),
-                        out,
-                    );
+                    let explanation = rival.explanation(&core.config.introduction);
+                    core.stop(StopCause::GaveWay, explanation, out);
+                    let (cluster, rival) = (core.members.current().cluster, rival.cluster);
+                    let at_us = core.clock.own_wall_us(now).unwrap_or(0);
+                    out.push(Output::RecordDefeat(Defeat {
+                        cluster,
+                        rival,
+                        at_us,
+                    }));
                 }
                 self.member.rival = Some(rival);
             }
@@ -133,11 +142,8 @@ impl Peers {
 
     /// The reason why the node has to leave its data directory, as far as other nodes are the cause.
     pub(crate) fn restart(&self, core: &Core) -> Option<Restart> {
-        let is_empty_substitute = self
-            .member
-            .rival
-            .as_ref()
-            .is_some_and(|rival| matches!(rival.ground, Ground::Majority | Ground::Predecessor))
+        let ground = self.member.rival.as_ref().map(|rival| rival.ground);
+        let is_empty_substitute = matches!(ground, Some(Ground::Majority | Ground::Predecessor))
             && core.config.may_repair
             && core.is_bootstrapped_alone()
             && core.applied() == core.raft.last().index
@@ -249,14 +255,8 @@ impl Peers {
                 true => ", which has stopped: switch it off, or let it join",
                 false => ", so clients may write to two clusters: stop the nodes of the wrong one",
             };
-            let (other, flags) = (
-                formed.cluster,
-                if is_listed(ours, address) {
-                    ", or correct --peers"
-                } else {
-                    ""
-                },
-            );
+            let flags = is_listed(ours, address).then_some(", or correct --peers");
+            let (other, flags) = (formed.cluster, flags.unwrap_or_default());
             WarningKind::OtherCluster.warning(format!(
                 "{name} at {address} belongs to another cluster ({other}){advice}{flags}"
             ))

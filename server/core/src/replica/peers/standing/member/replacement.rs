@@ -66,10 +66,10 @@ pub(crate) fn occupant<'a>(members: &'a Membership, theirs: &Introduction) -> Op
 /// learner leaves at once, and its successor inherits its task. An earlier successor of `old` leaves too.
 pub(crate) fn with_successor(current: &Membership, old: &Member, theirs: &Introduction) -> Membership {
     let has_succeeded = |new| {
-        current.replacing.contains(&Replacement {
-            new,
-            old: old.identity,
-        })
+        current
+            .replacing
+            .iter()
+            .any(|pair| (pair.new, pair.old) == (new, old.identity))
     };
     let stays = |member: &&Member| {
         member.voter || !(member.identity == old.identity || has_succeeded(member.identity))
@@ -164,21 +164,16 @@ impl Peers {
             return;
         };
         let current = core.members.current();
-        let may_ask = keeps_places(core) && core.mode().votes && !current.was_removed(theirs.identity);
+        let leads = core.raft.role() == RoleName::Leader && core.mode().votes;
+        let may_ask = leads && keeps_places(core) && !current.was_removed(theirs.identity);
         let Some(old) = occupant(current, theirs).filter(|_| may_ask).cloned() else {
             return;
         };
-        if core.raft.role() != RoleName::Leader {
-            return;
-        }
         let (to, number) = (theirs.identity, core.members.latest_index().get());
         let verdict = if core.is_new(to) {
             self.observe_replacements(core, now);
-            let first = self
-                .member
-                .replacements
-                .0
-                .entry((core.raft.term(), Observed::Request(to)));
+            let since = &mut self.member.replacements.0;
+            let first = since.entry((core.raft.term(), Observed::Request(to)));
             // A new leader has not heard the live members yet.
             let has_waited = now.since(*first.or_insert(now)) >= core.config.raft.election_timeout;
             let is_reached = *answered == Some(number) || mutant("rejoin_without_proof_of_address");
@@ -235,11 +230,8 @@ impl Peers {
         let (current, term) = (core.members.current(), core.raft.term());
         let address = |identity: NodeId| current.member(raft::NodeId(identity.0)).map(|one| &one.address);
         let mut present = Vec::new();
-        for pair in current
-            .replacing
-            .iter()
-            .filter(|pair| !core.is_alive(now, pair.new))
-        {
+        let pairs = current.replacing.iter();
+        for pair in pairs.filter(|pair| !core.is_alive(now, pair.new)) {
             let has_returned = address(pair.old) == address(pair.new) && core.is_alive(now, pair.old);
             present.push(Observed::Silence(pair.new));
             present.extend(has_returned.then_some(Observed::Return(pair.new)));
@@ -260,11 +252,8 @@ impl Peers {
         self.observe_replacements(core, now);
         let current = core.members.current();
         let mut learners = current.replacing.iter().map(|pair| pair.new);
-        let needless = learners.find(|new| {
-            self.member
-                .replacements
-                .has_lasted(core, now, Observed::Return(*new))
-        });
+        let replacements = &self.member.replacements;
+        let needless = learners.find(|new| replacements.has_lasted(core, now, Observed::Return(*new)));
         if let Some(new) = needless.filter(|_| keeps_places(core) && self.may_change(core)) {
             let others = current.members.iter().filter(|member| member.identity != new);
             let next = current.towards(others.cloned().collect());

@@ -278,6 +278,7 @@ impl Peers {
         obstacle: &Obstacle,
         out: &mut Outbox,
     ) {
+        let flag = |address| is_listed(&core.config.introduction, address).then_some(" of --peers");
         let explanation = match obstacle {
             Obstacle::Began((name, _)) => {
                 self.member.restoring.stage = Onset::Superseded;
@@ -289,11 +290,7 @@ impl Peers {
                 "this node was restored or recovered, but {name} ({address}){} belongs to another cluster ({cluster}), so \
                  both could accept writes. To keep the data of this node, stop {name}, move its data directory away and start \
                  it again; to keep the data of {name}, do that with this node",
-                if is_listed(&core.config.introduction, address) {
-                    " of --peers"
-                } else {
-                    ""
-                }
+                flag(address).unwrap_or_default()
             ),
             Obstacle::OtherList((name, address)) => format!(
                 "this node was restored or recovered, and {name} ({address}) was started with a different --peers list; start \

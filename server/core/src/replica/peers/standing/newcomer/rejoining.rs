@@ -47,13 +47,18 @@ impl Rejoining {
     }
 
     /// Finds out from the statements whether this node had a place, and why no leader admits it.
-    pub(super) fn poll(&mut self, now: Time, ours: &Introduction, heard: (&Statements, Option<&Introduced>)) {
-        let (statements, home) = heard;
+    pub(super) fn poll(
+        &mut self,
+        now: Time,
+        ours: &Introduction,
+        said: &Statements,
+        home: Option<&Introduced>,
+    ) {
         let chosen = home.and_then(|list| Some((list, list.node.formed.as_ref()?)));
         // A running cluster that was not chosen gets no request.
-        let running = |list: &Introduced| statements.at(now, &list.node.address)?.recent(now);
+        let running = |list: &Introduced| said.at(now, &list.node.address)?.recent(now);
         let is_refused = |list: &Introduced| running(list).is_some_and(|its| its.has_place_of(ours));
-        let last = chosen.or(statements.last_list().filter(|(list, _)| !is_refused(list)));
+        let last = chosen.or(said.last_list().filter(|(list, _)| !is_refused(list)));
         self.is_unlisted =
             last.is_some_and(|(list, _)| list.members().iter().all(|one| one.address != ours.address));
         let listed = last.filter(|(list, _)| self.may_repair && list.has_place_of(ours));
@@ -71,7 +76,7 @@ impl Rejoining {
                 last,
                 has_log: false,
             };
-            Census::of(cluster, (members, None), own, statements, now)
+            Census::of(cluster, (members, None), own, said, now)
         };
         let lack =
             |census: Census<'_>| format!("no majority can admit this node, because {}", census.advice());
@@ -80,7 +85,7 @@ impl Rejoining {
             let census = remains
                 .map(|RemainingFiles { membership, .. }| census(membership.cluster, &membership.members));
             let is_all_damaged = |census: &Census<'_>| {
-                census.knows_a_cause() && statements.fresh(now).all(|(_, said)| said.cluster.is_none())
+                census.knows_a_cause() && said.fresh(now).all(|(_, one)| one.cluster.is_none())
             };
             (self.majority_since, self.obstacle) = (None, census.filter(is_all_damaged).map(lack));
             return;
