@@ -265,7 +265,7 @@ impl Config {
     /// # Errors
     /// When `--join` names this node.
     pub fn check_join(&self, own: &Address) -> Result<(), ConfigError> {
-        endpoints::check_join(self.join.as_ref(), own)
+        endpoints::check_join(self.join.as_slice(), own)
     }
 
     /// Derives the settings from the flags.

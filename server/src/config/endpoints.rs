@@ -211,9 +211,11 @@ fn member(text: &str) -> Result<HostPort, ConfigError> {
 }
 
 /// See [`Config::check_join`](super::Config::check_join).
-pub(crate) fn check_join(join: Option<&HostPort>, own: &Address) -> Result<(), ConfigError> {
-    match join {
-        Some(join) if Address::from(join) == *own => Err(ConfigError::UselessJoin { join: join.clone() }),
+pub(crate) fn check_join(members: &[HostPort], own: &Address) -> Result<(), ConfigError> {
+    match members.first() {
+        Some(join) if members.iter().all(|member| Address::from(member) == *own) => {
+            Err(ConfigError::UselessJoin { join: join.clone() })
+        }
         Some(_) | None => Ok(()),
     }
 }

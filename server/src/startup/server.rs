@@ -109,7 +109,7 @@ impl Server {
         }
         let loss = storage.found.loss.clone();
         if storage.log.is_none() && loss.is_none() {
-            check_join(network.endpoints.join.first(), &identity.address)?;
+            check_join(&network.endpoints.join, &identity.address)?;
         }
         prepare_tls(network, &tls, &identity, loss.as_ref());
         let urls = urls(network, &identity, &tls);

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raftkv_harness::{Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok, wait_for};
+use raftkv_harness::{Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, eventually, ok, wait_for};
 
 /// Timeout in seconds for operations that take less than a second on an idle machine.
 const GENEROUS: u64 = 60;
@@ -163,6 +163,13 @@ fn own_address_to_join_is_refused_only_before_there_is_a_cluster() {
     let mut first = ready(node(1, &ports, &[], directory.path()));
     assert_eq!(first.stop(), Exit::Code(0));
     let mut member = ready(node(1, &ports, &["--join", &own], directory.path()));
+    // All nodes can have the same list.
+    let all = format!("127.0.0.1:{},{own}", ports.port(2));
+    let mut second = node(2, &ports, &["--join", &all], directory.path());
+    second.start();
+    eventually("it waits for its admission", || {
+        second.output().contains("member add")
+    });
     assert_eq!(member.stop(), Exit::Code(0));
 }
 
