@@ -161,8 +161,10 @@ impl Message {
         };
         match self {
             Message::Peer(message) => encode_known(message),
-            Message::Node(NodeMessage::Statement(_)) if features & STATEMENTS == 0 => {
-                self.clone().without_account().encode(out, features);
+            Message::Node(NodeMessage::Statement(statement)) if features & STATEMENTS == 0 => {
+                if !statement.is_outdated() {
+                    self.clone().without_account().encode(out, features);
+                }
             }
             Message::Node(NodeMessage::Outdated { .. }) if features & STATEMENTS == 0 => {}
             Message::Node(message) if features & NODE_MESSAGES == 0 => {

@@ -59,7 +59,9 @@ pub struct Account {
     pub is_claimed: bool,
     /// The members that it does not hear.
     pub misses: Vec<NodeId>,
-    /// The records in its last configuration. It names the dismissed clusters only while it knows a leader.
+    /// Whether it votes and knows a leader, so that it speaks for a majority.
+    pub has_leader: bool,
+    /// The records in its last configuration.
     pub decisions: Decisions,
     /// The cluster to which it had given way before an operator released it, with the time of that stop.
     pub released: Option<(ClusterId, u64)>,
@@ -127,6 +129,14 @@ impl From<Occasion> for Message {
                 way: JoinRequestPath::Direct,
             })),
         }
+    }
+}
+
+impl Statement {
+    /// Returns whether its sender has missed a move. A node without [`STATEMENTS`] would take its announcement for another one.
+    #[must_use]
+    pub fn is_outdated(&self) -> bool {
+        self.account.condition == Condition::Stopped(StopCause::Outdated)
     }
 }
 

@@ -207,6 +207,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         rival: None,
         is_claimed: true,
         misses: vec![NodeId(7)],
+        has_leader: false,
         decisions: Decisions {
             places: [("c".into(), 4)].into(),
             dismissed: [(ClusterId(6), 8)].into(),
@@ -214,17 +215,25 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         released: Some((ClusterId(6), 9)),
     };
     let occasion = Occasion::Announces(presence);
-    let message = NodeMessage::Statement(Box::new(Statement {
+    let mut statement = Box::new(Statement {
         occasion: occasion.clone(),
         account,
-    }));
+    });
+    let message = NodeMessage::Statement(statement.clone());
     let encoded = sent(&message, KNOWN_FEATURES);
     assert_eq!(encoded[2], 11);
     assert!(
-        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\x01\x01c\x04\x01\x06\x08\x01\x06\x09"),
+        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\0\x01\x01c\x04\x01\x06\x08\x01\x06\x09"),
         "{encoded:?}"
     );
     assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
+
+    // An older leader would move the member back to its former machine.
+    let mut nothing = bytes::BytesMut::new();
+    Message::Node(message).encode(&mut nothing, KNOWN_FEATURES & !STATEMENTS);
+    assert!(nothing.is_empty());
+    statement.account.condition = Condition::Votes;
+    let message = NodeMessage::Statement(statement);
     assert_eq!(
         Message::decode(sent(&message, KNOWN_FEATURES & !STATEMENTS)),
         Ok(occasion.into())

@@ -36,8 +36,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a grown cluster does not tell an empty member that it has a place (R84)",
     ),
     (
-        "drill_taken_for_a_successor",
-        "a drill stops production when a node moves to its machine (R110)",
+        "times_of_places_ignored",
+        "a drill stops a cluster that has got its machine later (R110)",
     ),
     (
         "release_forgotten",

@@ -312,9 +312,13 @@ fn r110_a_move_to_a_machine_of_a_drill_stops_nothing() {
     cluster.run_for(WHILE);
     assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
 
-    // The moved node loses its disk, and starts before its peers.
+    // The moved node loses its disk, and starts before its peers, beside the drill.
     (0..2).for_each(|machine| cluster.kill(machine));
     cluster.wipe(3);
+    (4..6).for_each(|machine| cluster.release(machine));
+    cluster.run_for(WHILE);
+    (4..6).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 4..6);
     list(&mut cluster, 3, &[1, 2]);
     cluster.start(3);
     cluster.run_for(WHILE);
@@ -417,6 +421,60 @@ fn r110_a_move_back_to_a_machine_that_a_drill_uses_stops_nothing() {
 }
 
 #[test]
+fn r110_a_drill_gives_way_where_production_has_come_later() {
+    // Production may have been recovered since the backup of the drill, before or after its move.
+    for recovery in [None, Some("before"), Some("after")] {
+        let mut cluster = site(3, 3, 33);
+        let backup = cluster.remains(0).membership;
+        give_names(&mut cluster, [4, 5, 3]);
+        cluster.restore_from(4, Some(1), &backup);
+        (3..6).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 3..6);
+        write(&mut cluster, 4, "drill");
+        cluster.run_for(WHILE);
+        (3..6).for_each(|machine| cluster.kill(machine));
+        let drill = cluster.files(3);
+        let recover = |cluster: &mut Cluster, machines: [usize; 3]| {
+            machines[1..].iter().for_each(|machine| cluster.wipe(*machine));
+            cluster.recover(0);
+            cluster.run_for(WHILE);
+            give_names(cluster, machines);
+            machines.into_iter().for_each(|machine| cluster.start(machine));
+            wait_for(cluster, machines);
+            write(cluster, 0, "recovered");
+            cluster.run_for(WHILE);
+        };
+        if recovery == Some("before") {
+            recover(&mut cluster, [0, 1, 2]);
+            (4..6).for_each(|machine| cluster.start(machine));
+            cluster.run_for(WHILE);
+        }
+        move_node3(&mut cluster, &[0, 1]);
+        if recovery == Some("after") {
+            recover(&mut cluster, [0, 1, 3]);
+        }
+        (4..6).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(
+            [0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)),
+            "{recovery:?}"
+        );
+        assert!(
+            has_stopped(&cluster, 4) && has_stopped(&cluster, 5),
+            "{recovery:?}"
+        );
+
+        // A leftover service starts the directory of the drill, while the moved node is down.
+        cluster.put_files(3, drill);
+        give_names(&mut cluster, [4, 5, 3]);
+        cluster.start(3);
+        cluster.run_for(WHILE);
+        assert!(has_stopped(&cluster, 3), "{recovery:?}");
+        write(&mut cluster, 0, "production");
+    }
+}
+
+#[test]
 fn r110_a_predecessor_stops_when_its_own_directory_is_back_at_the_shared_place() {
     let (mut cluster, _) = predecessor_back_in_full(28);
     assert!((0..3).all(|machine| has_stopped(&cluster, machine)));
@@ -446,6 +504,29 @@ fn predecessor_back_in_full(seed: u64) -> (Cluster, DirectoryCopy) {
 }
 
 #[test]
+fn r111_a_successor_gives_way_to_an_old_release_even_after_it_was_kept() {
+    let mut cluster = recovered_with_new_members(34);
+    write(&mut cluster, 0, "new");
+    cluster.set_old_builds(&[1, 2]);
+    for _ in 0..2 {
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(
+            [0, 3, 4]
+                .into_iter()
+                .all(|machine| has_stopped(&cluster, machine))
+        );
+        assert!(problem(&cluster, 0).contains("It lacks all writes that this cluster has accepted"));
+        (1..3).for_each(|machine| cluster.kill(machine));
+        [0, 3, 4].into_iter().for_each(|machine| cluster.release(machine));
+        cluster.run_for(WHILE);
+        [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert!(has(&mut cluster, 0, "new"));
+    }
+}
+
+#[test]
 fn r111_a_release_beside_the_running_successor_decides_nothing() {
     let (mut cluster, _) = predecessor_back_in_full(29);
     (0..3).for_each(|machine| cluster.release(machine));
@@ -471,6 +552,12 @@ fn r111_a_release_of_a_part_decides_nothing() {
     (1..3).for_each(|machine| cluster.start(machine));
     wait_for(&mut cluster, 1..3);
     cluster.run_for(WHILE * 2);
+    let warnings = cluster.node(1).warnings(cluster.now);
+    assert!(
+        warnings
+            .iter()
+            .any(|warning| warning.text.contains("start or remove node1"))
+    );
     [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
     cluster.run_for(WHILE);
     assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));

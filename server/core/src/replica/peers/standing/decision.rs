@@ -303,11 +303,7 @@ impl Own<'_> {
             }
         };
         let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
-        let silent = || {
-            statements
-                .awaited()
-                .find(|address| statements.at(now, address).is_none())
-        };
+        let silent = || statements.awaited().find(|at| statements.at(now, at).is_none());
         let objector = spoken.or_else(silent).cloned().map(Obstacle::Objector);
         objector.or((now < self.listening_until).then_some(Obstacle::Listening))
     }

@@ -269,9 +269,7 @@ impl Newcomer {
         let Standing::Found(members) = self.standing(now) else {
             return None;
         };
-        let others = members
-            .iter()
-            .filter(|member| member.identity != self.ours.identity);
+        let others = members.iter().filter(|one| one.identity != self.ours.identity);
         let versions = others.map(|member| self.statements.highest_version(member.identity));
         let version = versions.fold(ClusterVersion::HIGHEST, Ord::min);
         planted!("founded_above_a_founder" => let version = ClusterVersion::HIGHEST);
@@ -284,9 +282,7 @@ impl Newcomer {
             out.send(member, request);
         }
         if let Some(members) = &self.join {
-            return members
-                .iter()
-                .for_each(|member| self.request_to_join(member, out));
+            return members.iter().for_each(|to| self.request_to_join(to, out));
         }
         self.peers
             .iter()
@@ -322,6 +318,7 @@ impl Newcomer {
             rival: None,
             is_claimed: false,
             misses: Vec::new(),
+            has_leader: false,
             decisions: Decisions::default(),
             released: None,
         };
@@ -336,9 +333,7 @@ impl Newcomer {
         let (own, mut ours) = (self.own(), self.ours.clone());
         if own.objection(&self.statements, now).is_none() {
             let answers = own.answers(&self.statements, now).into_iter();
-            ours.heard = answers
-                .filter_map(|(_, answer)| Some(answer.partner()?.identity))
-                .collect();
+            ours.heard = Vec::from_iter(answers.filter_map(|(_, answer)| Some(answer.partner()?.identity)));
         }
         send(to, PeerMessage::Introduce(ours), out);
     }

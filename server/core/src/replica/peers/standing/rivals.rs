@@ -2,7 +2,7 @@
 //!
 //! | a cluster gives way to | because |
 //! |---|---|
-//! | a cluster that shares a place with it, and that an operator has kept instead | the operator has decided (R111) |
+//! | a cluster that shares a place with it, and has the later decision of an operator | that was a release (R111), or a move, restore or recovery onto the place (R110) |
 //! | its successor with a write, at the place of a member or with a majority that lists one | an operator has declared this cluster dead (R110) |
 //! | a majority that lists one of its nodes, unless that is a drill, or the predecessor of a cluster with a write | the other cluster can accept writes |
 //! | a single such member, if one node has founded it within the last hour | the founder may have lost its disk |
@@ -54,6 +54,8 @@ pub(super) enum Ground {
     Successor,
     /// A majority of a predecessor runs, and this cluster has no write.
     Predecessor,
+    /// It runs a release up to 0.5, and so does not stop.
+    OldRelease,
     Majority,
     OneMember,
     /// Only another member hears the rival.
@@ -79,15 +81,6 @@ pub(super) fn is_majority(members: &[Member], agrees: impl Fn(&Member) -> bool) 
     voters.clone().filter(|voter| agrees(voter)).count() * 2 > voters.count()
 }
 
-/// Returns whether a successor has got the place of this node after this cluster. Otherwise it is a drill, to whose machine
-/// the node has come. A node that its own configuration does not have at this address is just coming.
-fn has_inherited(node: &Introduction, own: &OwnLog<'_>, theirs: &Decisions) -> bool {
-    let mut there = own.members.at_place(&node.name, &node.address);
-    let is_later = theirs.places.get(&node.address) >= own.decisions.places.get(&node.address);
-    there.any(|member| member.identity == node.identity)
-        && (is_later || mutant("drill_taken_for_a_successor"))
-}
-
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
 pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
     let will_stop = said.account.is_some() && list.has_place_of(node);
@@ -104,39 +97,55 @@ struct Stranger<'a> {
     address: &'a Address,
     said: &'a Said,
     list: &'a Introduced,
+    /// `None` also if its own list has it elsewhere: the first entry of a restored cluster has an address of the backup.
+    account: Option<&'a Account>,
 }
 
 impl Stranger<'_> {
-    /// Compares the times at which its cluster and this one have dismissed each other. An operator has kept the later one.
-    fn dismissal(self, own: &OwnLog<'_>) -> Ordering {
-        planted!("release_forgotten" => return Ordering::Equal);
-        let theirs = self.said.account.as_ref().map(|its| &its.decisions.dismissed);
-        let theirs = theirs.and_then(|dismissed| dismissed.get(&own.members.cluster));
-        theirs.cmp(&own.decisions.dismissed.get(&self.cluster))
+    /// Compares the last decisions of operators for its cluster and for this one: the releases, and between clusters with a
+    /// common origin the times at which they got their shared places. A cluster without a write has no such right.
+    fn rank(self, own: &OwnLog<'_>) -> Option<Ordering> {
+        let (its, ours) = (self.account?, own.decisions);
+        let dismissed = its.decisions.dismissed.get(&own.members.cluster);
+        let by_release = (dismissed.filter(|_| its.has_leader)).cmp(&ours.dismissed.get(&self.cluster));
+        if by_release.is_ne() && !mutant("release_forgotten") {
+            return Some(by_release);
+        }
+        let times = self
+            .list
+            .members()
+            .iter()
+            .filter_map(|Member { name, address, .. }| {
+                own.members.at_place(name, address).next()?;
+                its.decisions.places.get(address).zip(ours.places.get(address))
+            });
+        let (their_time, our_time) = times.max_by_key(|(one, other)| *one.max(other))?;
+        let is_related = self.is_of_our_data(own) || has_any(self.list.members(), &own.predecessors);
+        let counts = match their_time > our_time {
+            true => its.has_leader && its.has_written,
+            false => own.has_written != Some(false),
+        };
+        (is_related && counts && !mutant("times_of_places_ignored")).then(|| their_time.cmp(our_time))
     }
 
-    fn is_at_a_place_of(self, members: &[Member]) -> bool {
-        has_place(members, &self.said.name, self.address)
+    /// Returns whether its cluster was made from this one, or from the same former one.
+    fn is_of_our_data(self, own: &OwnLog<'_>) -> bool {
+        let is_shared = |one| self.list.predecessors.contains(one);
+        self.is_successor(own) || own.predecessors.iter().any(is_shared)
     }
 
     fn is_successor(self, own: &OwnLog<'_>) -> bool {
         has_any(&own.members.members, &self.list.predecessors)
     }
 
-    /// Its account, if its cluster has accepted a write and has not stopped.
-    fn in_use(&self) -> Option<&Account> {
-        let account = self.said.account.as_ref();
-        account.filter(|its| its.has_written && !self.said.has_given_way())
-    }
-
-    /// Returns whether its list has this node, and that counts.
+    /// Returns whether its list has this node, and that counts. It may be a drill to whose machine the node has come.
     fn claims(self, node: &Introduction, own: &OwnLog<'_>) -> bool {
-        // The first entry of a restored cluster has an address of the backup, so only a list with its speaker counts.
-        let account = self
-            .in_use()
-            .filter(|_| self.is_at_a_place_of(self.list.members()));
-        let is_heir = account.is_some_and(|its| has_inherited(node, own, &its.decisions));
-        let is_drill = self.is_successor(own) && (!is_heir || mutant("successor_taken_for_a_drill"));
+        let mut there = own.members.at_place(&node.name, &node.address);
+        let is_coming = there.all(|member| member.identity != node.identity);
+        let since = |decisions: &Decisions| decisions.places.get(&node.address).copied();
+        let is_heir = |its: &Account| its.has_written && since(&its.decisions) >= since(own.decisions);
+        let is_heir = self.account.is_some_and(is_heir) && !mutant("successor_taken_for_a_drill");
+        let is_drill = (is_coming && self.is_of_our_data(own)) || (self.is_successor(own) && !is_heir);
         self.list.has_place_of(node)
             && (!is_drill || mutant("drill_claims_a_member"))
             && !yields(node, own, self.said, self.list)
@@ -145,23 +154,29 @@ impl Stranger<'_> {
 
 pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, now: Time) -> Option<Rival> {
     let strangers = table.fresh(now).filter_map(|(address, said)| {
+        let list = said.recent(now).filter(|list| !list.is_unused())?;
+        let is_stored = has_place(list.members(), &said.name, address);
         Some(Stranger {
             cluster: said.cluster.filter(|cluster| *cluster != own.members.cluster)?,
-            list: said.recent(now).filter(|list| !list.is_unused())?,
+            account: said.account.as_ref().filter(|_| is_stored),
             address,
             said,
+            list,
         })
     });
-    let strangers = Vec::from_iter(strangers.filter(|one| one.dismissal(own).is_ge()));
+    let strangers = Vec::from_iter(strangers.filter(|one| one.rank(own) != Some(Ordering::Less)));
     let claims = Vec::from_iter(strangers.iter().filter(|one| one.claims(node, own)));
-    let is_in_place = |one: &Stranger<'_>| one.is_at_a_place_of(&own.members.members);
+    let is_in_place = |one: &Stranger<'_>| has_place(&own.members.members, &one.said.name, one.address);
     let kept = strangers.iter().find(|one| {
         let shares_a_place = one.list.has_place_of(node) || is_in_place(one);
-        one.dismissal(own).is_gt() && shares_a_place && !mutant("dismissed_cluster_serves_on")
+        one.rank(own) == Some(Ordering::Greater) && shares_a_place && !mutant("dismissed_cluster_serves_on")
     });
+    let is_in_use = |said: &Said| said.account.as_ref().is_some_and(|its| its.has_written);
+    let is_heir =
+        |one: &Stranger<'_>| is_in_use(one.said) && !one.said.has_given_way() && one.is_successor(own);
     let successor = strangers.iter().find(|one| {
         let is_in_place = is_in_place(one) || mutant("drill_stops_its_original");
-        one.in_use().is_some() && is_in_place && one.is_successor(own) && !mutant("predecessor_serves_on")
+        is_heir(one) && is_in_place && !mutant("predecessor_serves_on")
     });
     let majority = claims.iter().find(|one| {
         let running = claims.iter().filter(|other| other.cluster == one.cluster);
@@ -169,9 +184,12 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
         is_majority(one.list.members(), |voter| running.contains(&voter.identity))
     });
     let (one, ground) = match (kept, successor, majority, claims.first()) {
-        (Some(one), ..) => (one, Ground::Dismissed),
-        (_, Some(one), ..) => (one, Ground::Successor),
-        (.., Some(one), _) if has_any(one.list.members(), &own.predecessors) => (*one, Ground::Predecessor),
+        (Some(one), ..) if !is_heir(one) => (one, Ground::Dismissed),
+        (Some(one), ..) | (_, Some(one), ..) => (one, Ground::Successor),
+        (.., Some(one), _) if has_any(one.list.members(), &own.predecessors) => match own.has_written {
+            Some(false) => (*one, Ground::Predecessor),
+            Some(true) | None => (*one, Ground::OldRelease),
+        },
         (.., Some(one), _) if one.is_successor(own) => (*one, Ground::Successor),
         (.., Some(one), _) => (*one, Ground::Majority),
         (.., Some(one)) if own.is_young || mutant("minority_stops_an_agreed_cluster") => {
@@ -213,9 +231,13 @@ impl Rival {
     pub(super) fn explanation(&self, node: &Introduction) -> String {
         let (Rival { cluster, address, .. }, name) = (self, &node.name);
         let evidence = match self.ground {
-            Ground::Dismissed => {
-                format!("an operator has kept cluster {cluster} at {address} instead of this cluster")
-            }
+            Ground::Dismissed => format!(
+                "an operator has kept cluster {cluster} at {address} instead of this cluster, or has given it the place of a member"
+            ),
+            Ground::OldRelease => format!(
+                "a majority of the former cluster {cluster} runs, and does not stop, because its release is 0.5 or older. It \
+                 lacks all writes that this cluster has accepted since its recovery or restore"
+            ),
             Ground::Successor => format!(
                 "cluster {cluster} at {address} was recovered or restored from this cluster, and has accepted writes"
             ),

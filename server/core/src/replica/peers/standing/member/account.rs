@@ -65,10 +65,8 @@ impl Peers {
     pub(super) fn introduce(&self, core: &Core, now: Time, to: &Address, out: &mut Outbox) {
         let (Membership { cluster, members, .. }, ours) = (core.members.current(), &core.config.introduction);
         // A node that is out of its cluster claims no other node for it.
-        let claimed = members
-            .iter()
-            .filter(|member| !core.presences.is_out() || member.identity == ours.identity);
-        let (cluster, members) = (*cluster, claimed.cloned().collect());
+        let is_claimed = |member: &&Member| !core.presences.is_out() || member.identity == ours.identity;
+        let (cluster, members) = (*cluster, members.iter().filter(is_claimed).cloned().collect());
         // No other node must give up its copy for a cluster that has given way.
         let may_be_joined = !matches!(core.presences.part, Part::Removed | Part::Stopped(_));
         let occasion = Occasion::Introduces {
@@ -87,11 +85,6 @@ impl Peers {
         // Members pass on only what they hear themselves, so a verdict cannot outlive its evidence by going in a circle.
         let rival = self.member.rival.as_ref();
         let rival = rival.filter(|rival| rival.ground != Ground::Fellow);
-        let mut decisions = core.members.roster().decisions.clone();
-        if core.raft.leader().is_none() || !core.mode().votes {
-            // A minority stops no other cluster.
-            decisions.dismissed.clear();
-        }
         let account = Account {
             cluster: core.members.current().cluster,
             last: pair(core.raft.last()),
@@ -107,7 +100,8 @@ impl Peers {
             rival: rival.map(|rival| (rival.cluster, rival.address.clone())),
             is_claimed: rival.is_some_and(|rival| rival.is_claimed),
             misses: self.member.misses.clone(),
-            decisions,
+            has_leader: core.raft.leader().is_some() && core.mode().votes,
+            decisions: core.members.roster().decisions.clone(),
             released: core.presences.released,
         };
         let statement = Box::new(Statement { occasion, account });
@@ -185,10 +179,8 @@ impl Peers {
             };
             misses.is_some_and(|misses| misses.contains(&NodeId(other.0)))
         };
-        let reached = voters
-            .iter()
-            .filter(|voter| !misses(node, **voter) && !misses(**voter, node));
-        reached.count() > voters.len() / 2
+        let is_reached = |voter: &&raft::NodeId| !misses(node, **voter) && !misses(**voter, node);
+        voters.iter().filter(is_reached).count() > voters.len() / 2
     }
 
     /// Counts the voters. A joint configuration needs two majorities, so it counts those for which one is missing.

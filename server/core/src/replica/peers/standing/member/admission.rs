@@ -94,9 +94,7 @@ impl Core {
         };
         let committed = self.members.as_of(self.raft.commit()).members.iter();
         let silent = committed.filter(|member| !member.voter && is_silent(member.identity));
-        silent
-            .map(|member| (member.identity, member.address.clone()))
-            .collect()
+        Vec::from_iter(silent.map(|member| (member.identity, member.address.clone())))
     }
 }
 

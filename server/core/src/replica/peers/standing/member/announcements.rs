@@ -301,9 +301,8 @@ impl Peers {
             contender: None,
         };
         let member = &mut self.member;
-        member
-            .copy_heard
-            .take_if(|(copy, _)| copy.address == seen.address);
+        let copy_heard = &mut member.copy_heard;
+        copy_heard.take_if(|(copy, _)| copy.address == seen.address);
         let before = core.presences.seen.insert(presence.identity, seen);
         let has_started = before.and_then(|before| before.incarnation) != Some(presence.incarnation);
         if has_started {

@@ -143,8 +143,10 @@ impl Peers {
     /// The reason why the node has to leave its data directory, as far as other nodes are the cause.
     pub(crate) fn restart(&self, core: &Core) -> Option<Restart> {
         let ground = self.member.rival.as_ref().map(|rival| rival.ground);
-        let is_empty_substitute = matches!(ground, Some(Ground::Majority | Ground::Predecessor))
-            && core.config.may_repair
+        let is_empty_substitute = matches!(
+            ground,
+            Some(Ground::Majority | Ground::Predecessor | Ground::OldRelease)
+        ) && core.config.may_repair
             && core.is_bootstrapped_alone()
             && core.applied() == core.raft.last().index
             && (core.store.revision() == Revision(1) || mutant("written_cluster_of_one_given_up"));
@@ -203,9 +205,8 @@ impl Peers {
         }
         self.tell_presence(core, now, out);
         if self.member.next_call.is_none_or(|next| now >= next) {
-            self.member.next_call = self
-                .call_silent_nodes(core, now, out)
-                .then(|| now.after(CALL_INTERVAL));
+            let has_called = self.call_silent_nodes(core, now, out);
+            self.member.next_call = has_called.then(|| now.after(CALL_INTERVAL));
         }
         self.call_candidates(core, now, out);
     }
@@ -247,7 +248,8 @@ impl Peers {
         let (ours, cluster) = (&core.config.introduction, core.members.current().cluster);
         let foreigners = self.statements.lists().filter(|(list, formed)| {
             let is_other = formed.cluster != cluster && list.node.identity != ours.identity;
-            is_other && !list.is_unused() && now.since(list.at) < WARNING
+            let is_in_use = !list.is_unused() && !self.member.restoring.is_superseded();
+            is_other && is_in_use && now.since(list.at) < WARNING
         });
         let foreigner = foreigners.max_by_key(|(list, _)| list.at).map(|(list, formed)| {
             let Introduction { name, address, .. } = &list.node;
@@ -263,7 +265,7 @@ impl Peers {
         });
         [
             self.lost_writes_warning(core, now),
-            foreigner.filter(|_| !self.member.restoring.is_superseded()),
+            foreigner.or_else(|| self.release_warning(core, now)),
             core.only_voter_warning(),
             self.copy_warning(now),
             self.rejoin_warning(core, now),

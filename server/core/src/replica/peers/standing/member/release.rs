@@ -4,8 +4,8 @@
 //! So all members must run, at the addresses that they had at the stop, and the released ones for a time in which they would
 //! hear a rival. A single node proves nothing.
 
-use raftkv_protocol::internal::{Account, Condition, Decisions};
-use raftkv_protocol::{ClusterVersion, Member};
+use raftkv_protocol::internal::{Condition, Decisions};
+use raftkv_protocol::{ClusterId, ClusterVersion, Member};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{ChangeChecks, RoleName, Time};
 
@@ -13,29 +13,43 @@ use super::super::ALIVE;
 use crate::replica::peers::Peers;
 use crate::replica::peers::changes::propose_with_roster;
 use crate::replica::shared::core::Core;
+use crate::replica::{Warning, WarningKind};
 
 impl Peers {
+    /// The releases of running members that are not recorded, and a member for which the record waits.
+    fn releases<'a>(&self, core: &'a Core, now: Time) -> (Vec<(ClusterId, u64)>, Option<&'a Member>) {
+        let (members, ours) = (&core.members.current().members, &core.config.introduction);
+        let mut others = members.iter().filter(|member| member.identity != ours.identity);
+        let account = |member| self.statements.account(now, member);
+        let released = others.clone().filter_map(|member| account(member)?.released);
+        let mut released = Vec::from_iter(released.chain(core.presences.released));
+        let Decisions { places, dismissed } = &core.members.roster().decisions;
+        released.retain(|(rival, at)| dismissed.get(rival) < Some(at) && places.values().max() <= Some(at));
+        released.retain(|_| members.len() > 1 && core.members.version() > ClusterVersion::V1);
+        let is_missing = |one| account(one).is_none_or(|its| its.condition != Condition::Votes);
+        let missing = others.find(|one| is_missing(*one) && !mutant("release_of_a_part_recorded"));
+        (released, missing)
+    }
+
+    pub(super) fn release_warning(&self, core: &Core, now: Time) -> Option<Warning> {
+        let (released, missing) = self.releases(core, now);
+        let ((rival, _), Member { name, .. }) = released.first().zip(missing)?;
+        Some(WarningKind::OtherCluster.warning(format!(
+            "cluster {rival} can stop this cluster again until all members run: start or remove {name}"
+        )))
+    }
+
     /// Proposes the record if it is due.
     pub(super) fn record_release(&mut self, core: &mut Core, now: Time) {
-        let (members, roster) = (core.members.current(), core.members.roster());
-        let version = core.members.version();
-        let is_other = |member: &&Member| member.identity != core.config.introduction.identity;
-        let others = members.members.iter().filter(is_other);
-        let others = Vec::from_iter(others.map(|member| self.statements.account(now, member)));
-        let votes = |one: &Option<&Account>| one.is_some_and(|its| its.condition == Condition::Votes);
-        let is_whole = others.iter().all(votes) || mutant("release_of_a_part_recorded");
-        let released = others.iter().flatten().filter_map(|account| account.released);
-        let mut released = Vec::from_iter(released.chain(core.presences.released));
+        let (released, missing) = self.releases(core, now);
         if released.len() != self.member.released.0 {
             self.member.released = (released.len(), now);
         }
         let has_waited = now.since(self.member.released.1) >= ALIVE || mutant("release_recorded_at_once");
-        let Decisions { places, dismissed } = &roster.decisions;
-        released.retain(|(rival, at)| dismissed.get(rival) < Some(at) && places.values().max() <= Some(at));
-        let may_propose = core.raft.role() == RoleName::Leader && version > ClusterVersion::V1;
-        if is_whole && has_waited && may_propose && !others.is_empty() && !released.is_empty() {
-            let (members, mut roster) = (members.clone(), roster.clone());
-            let (rival, stopped_us) = released[0];
+        let is_due = has_waited && missing.is_none() && core.raft.role() == RoleName::Leader;
+        if let Some(&(rival, stopped_us)) = released.first().filter(|_| is_due) {
+            let (members, version) = (core.members.current().clone(), core.members.version());
+            let mut roster = core.members.roster().clone();
             roster.dismiss(rival, stopped_us);
             // After a refusal, the next announcement repeats it.
             let _ = propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::SameMembers);

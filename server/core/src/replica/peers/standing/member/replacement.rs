@@ -65,12 +65,8 @@ pub(crate) fn occupant<'a>(members: &'a Membership, theirs: &Introduction) -> Op
 /// The members after a new node has come for the place of `old`. A voter stays until its successor has caught up. A
 /// learner leaves at once, and its successor inherits its task. An earlier successor of `old` leaves too.
 pub(crate) fn with_successor(current: &Membership, old: &Member, theirs: &Introduction) -> Membership {
-    let has_succeeded = |new| {
-        current
-            .replacing
-            .iter()
-            .any(|pair| (pair.new, pair.old) == (new, old.identity))
-    };
+    let is_its_pair = |pair: &Replacement, new| (pair.new, pair.old) == (new, old.identity);
+    let has_succeeded = |new| current.replacing.iter().any(|pair| is_its_pair(pair, new));
     let stays = |member: &&Member| {
         member.voter || !(member.identity == old.identity || has_succeeded(member.identity))
     };
@@ -183,10 +179,8 @@ impl Peers {
         } else {
             return;
         };
-        out.send(
-            &old.address,
-            NodeMessage::Rejoin(RejoinMessage::Answer { to, number, verdict }),
-        );
+        let answer = RejoinMessage::Answer { to, number, verdict };
+        out.send(&old.address, NodeMessage::Rejoin(answer));
     }
 
     /// Decides about a request, and proposes the replacement if it is due.

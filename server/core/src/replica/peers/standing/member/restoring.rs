@@ -117,9 +117,8 @@ impl Restoring {
 
     fn watch_peers(&mut self, core: &Core) {
         let (current, ours) = (core.members.current(), &core.config.introduction);
-        let has_lost_nobody = core
-            .first_members()
-            .is_some_and(|first| first.removed == current.removed);
+        let first = core.first_members();
+        let has_lost_nobody = first.is_some_and(|first| first.removed == current.removed);
         if has_lost_nobody && is_only_voter(current, ours.identity) {
             self.peers = others(ours).cloned().collect();
             core.config
@@ -212,9 +211,7 @@ impl Peers {
     pub(super) fn note_restored_peer(&mut self, core: &Core, now: Time, address: &Address) -> bool {
         let said = self.statements.last_at(address).expect("it has been heard");
         let restore = said.introduced.as_ref().and_then(|list| list.restore.as_ref());
-        let unused = restore
-            .filter(|restore| !restore.has_begun)
-            .map(|restore| restore.origin);
+        let unused = restore.filter(|its| !its.has_begun).map(|its| its.origin);
         // `--join` can have another name for the address.
         let is_joined = self.member.restoring.stage == Onset::Waiting
             && core.config.join.is_some()
@@ -298,9 +295,8 @@ impl Peers {
             ),
             Obstacle::Missing(peers) => {
                 if now.since(core.started_at) >= PATIENCE {
-                    self.member
-                        .logged
-                        .log(now, LogEvent::WaitingFor { peers: peers.clone() }, out);
+                    let event = LogEvent::WaitingFor { peers: peers.clone() };
+                    self.member.logged.log(now, event, out);
                 }
                 format!(
                     "this node was restored or recovered, and waits for {}, because an absent node may run another \

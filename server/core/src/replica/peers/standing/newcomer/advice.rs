@@ -64,10 +64,8 @@ impl Newcomer {
     /// The cluster for which this node waits, and the command that lets it in.
     fn way_in(&self, now: Time, standing: &Standing) -> Option<(ClusterId, String)> {
         let at = |address: &Address| {
-            let own = self
-                .statements
-                .lists()
-                .find(|(list, _)| list.node.address == *address);
+            let mut lists = self.statements.lists();
+            let own = lists.find(|(list, _)| list.node.address == *address);
             let is_named =
                 |(list, _): &(&Introduced, _)| list.members().iter().any(|one| one.address == *address);
             own.or_else(|| self.statements.last_list().filter(is_named))
@@ -122,12 +120,9 @@ impl Newcomer {
             Standing::Wait(obstacle) => obstacle,
             _ => Obstacle::NotFirst(self.ours.name.clone()),
         };
-        let is_running = |address| {
-            self.statements
-                .at(now, address)
-                .is_some_and(|said| said.cluster.is_none())
-        };
-        let has_stopped = |address| self.statements.at(now, address).is_some_and(Said::has_given_way);
+        let said = |address: &Address| self.statements.at(now, address);
+        let is_running = |address| said(address).is_some_and(|said| said.cluster.is_none());
+        let has_stopped = |address| said(address).is_some_and(Said::has_given_way);
         match (obstacle, way_in) {
             (Obstacle::Foreign((name, address), _), _) if has_stopped(&address) => format!(
                 "the cluster of {name} ({address}) has stopped: follow its status, or give this node the --peers of one that serves"

@@ -34,10 +34,8 @@ impl Newcomer {
         let asker = members().find(|member| member.identity == read.from);
         if let Some((asker, former)) = asker.zip(members().find(|member| member.name == self.ours.name)) {
             let from = former.identity;
-            out.send(
-                &asker.address,
-                NodeMessage::Pieces(Box::new(Pieces { from, ..read })),
-            );
+            let pieces = Box::new(Pieces { from, ..read });
+            out.send(&asker.address, NodeMessage::Pieces(pieces));
         }
     }
 }

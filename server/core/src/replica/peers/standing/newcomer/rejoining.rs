@@ -68,12 +68,10 @@ impl Rejoining {
         });
         let remains = self.loss.as_ref().and_then(|loss| loss.remains.as_ref());
         let census = |cluster, members| {
-            let last = remains
-                .filter(|remains| remains.membership.cluster == cluster)
-                .map(|remains| remains.last);
+            let files = remains.filter(|remains| remains.membership.cluster == cluster);
             let own = Adviser {
                 address: &ours.address,
-                last,
+                last: files.map(|remains| remains.last),
                 has_log: false,
             };
             Census::of(cluster, (members, None), own, said, now)
@@ -140,9 +138,7 @@ impl Rejoining {
     }
 
     fn has_damaged_files(&self) -> bool {
-        self.loss
-            .as_ref()
-            .is_some_and(|loss| loss.files == DamagedFiles::InPlace)
+        self.loss.as_ref().map(|loss| loss.files) == Some(DamagedFiles::InPlace)
     }
 
     /// Returns whether the member of its files was removed, and not replaced.
