@@ -24,7 +24,7 @@ mod logs;
 mod salvage;
 
 use bytes::Bytes;
-use raftkv_protocol::{ClusterId, Member, NodeId, NodeName, Revision};
+use raftkv_protocol::{ClusterId, ClusterVersion, Member, NodeId, NodeName, Revision};
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber};
 use thiserror::Error;
@@ -304,16 +304,26 @@ pub fn begin_anew<B: Base, D: Disk>(
     name: &NodeName,
     successor: Successor,
 ) -> Result<BegunAnew, RecoveryError> {
-    begin_anew_at((disk, log), (base, history), name, (successor, None))
+    begin_anew_at((disk, log), (base, history), name, (successor, Moment::default()))
 }
 
-/// Like [`begin_anew`]. A recovery passes the time in microseconds since 1970. Unstable.
+/// The occasion on which a new cluster begins. Unstable.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Moment {
+    /// The time in microseconds since 1970.
+    pub now_us: Option<u64>,
+    /// Whether the data is that of a node, and not of a backup.
+    pub is_recovery: bool,
+}
+
+/// Like [`begin_anew`], with the time. Unstable.
 #[doc(hidden)]
 pub fn begin_anew_at<B: Base, D: Disk>(
     (disk, log): (&D, LogConfig),
     (base, history): (&B, &History<D>),
     name: &NodeName,
-    (successor, now_us): (Successor, Option<u64>),
+    (successor, moment): (Successor, Moment),
 ) -> Result<BegunAnew, RecoveryError> {
     let mut flush_metadata = flush_metadata_in(&base.view()?)?.ok_or(RecoveryError::Nothing)?;
     let latest = flush_metadata
@@ -321,18 +331,21 @@ pub fn begin_anew_at<B: Base, D: Disk>(
         .last()
         .ok_or(RecoveryError::Nothing)?;
     let version = cluster_version_in(&latest.payload);
-    let (latest, payload) = (Membership::decode(&latest.payload)?, latest.payload.clone());
+    let payload = latest.payload.clone();
+    let (latest, roster) = Membership::decode_with_roster(&payload)?;
     let (membership, payload) = if latest.cluster == successor.cluster {
         (latest, payload)
     } else {
         let membership = alone(&latest, name, successor).ok_or(RecoveryError::Nothing)?;
+        let now_us = moment.now_us.filter(|_| moment.is_recovery);
         let gap = now_us.and_then(|now_us| leap_at(now_us, &flush_metadata));
         leap(
             &mut flush_metadata,
             history,
             gap.unwrap_or(leap_into(successor.cluster)),
         )?;
-        let payload = membership.encode_at(version);
+        let since_us = moment.now_us.filter(|_| version > ClusterVersion::V1);
+        let payload = membership.encode_with(&roster.for_successor(&membership, since_us), version);
         (membership, payload)
     };
     log::discard(disk)?;

@@ -31,7 +31,7 @@ use crate::life::recovery_mark::{self, RecoveryMark, Stage};
 use crate::log::{LogConfig, is_segment};
 use crate::logging::tell;
 use crate::membership::Membership;
-use crate::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor};
+use crate::recovery::{self, BegunAnew, Moment, RecoveryError, StateFiles, Successor};
 use crate::startup::storage::{self, Storage};
 use crate::startup::{StorageSettings, damage, etcd_data};
 use crate::store::MemtableNumber;
@@ -266,22 +266,23 @@ fn begin_anew(
         cluster: mark.cluster,
         identity: mark.identity,
     };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok();
-    let now_us = now.and_then(|now| now.as_micros().try_into().ok());
-    begin_cluster(
-        (config, disk),
-        (&files.base, &files.history),
-        name,
-        (successor, now_us),
-    )
+    let state = (&files.base, &files.history);
+    begin_cluster((config, disk), state, name, (successor, this_moment(true)))
 }
 
-/// Makes a state that of a new cluster. Every restore, import and recovery ends with this step; a recovery passes the time.
+/// The present time, for a recovery or a restore.
+pub(super) fn this_moment(is_recovery: bool) -> Moment {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok();
+    let now_us = now.and_then(|now| now.as_micros().try_into().ok());
+    Moment { now_us, is_recovery }
+}
+
+/// Makes a state that of a new cluster. Every restore, import and recovery ends with this step.
 pub(super) fn begin_cluster(
     (config, disk): (&StorageSettings, &RealDisk),
     (base, history): (&LsmBase, &History<RealDisk>),
     name: &NodeName,
-    successor: (Successor, Option<u64>),
+    successor: (Successor, Moment),
 ) -> Result<BegunAnew, ServerError> {
     // A login token names its password by an auth revision, which the new cluster can give to another password. And
     // the readers of a backup may know its key.

@@ -18,7 +18,7 @@ use raftkv_protocol::{ClusterId, Member, NodeId};
 
 use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
-use super::recover::{begin_cluster, random};
+use super::recover::{begin_cluster, random, this_moment};
 use crate::config::{Config, HostPort, RestoreFlags};
 use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
@@ -270,7 +270,7 @@ fn fill_and_begin(
         (config, disk),
         (&new.base, &history),
         &config.name,
-        (new.successor, None),
+        (new.successor, this_moment(false)),
     )?;
     if backup.is_some() {
         origin::store(disk, begun.origin(backup))?;

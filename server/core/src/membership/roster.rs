@@ -134,18 +134,26 @@ impl Roster {
         dismissed.insert(rival, stopped_us);
     }
 
+    /// The roster of a recovered or restored cluster. A dismissed cluster stays dismissed, and the only place is new.
+    pub(crate) fn for_successor(&self, successor: &Membership, now_us: Option<u64>) -> Roster {
+        let mut roster = Roster::default();
+        roster.decisions.dismissed.clone_from(&self.decisions.dismissed);
+        let places = successor.members.iter().map(|member| member.address.clone());
+        roster.decisions.places.extend(places.zip(now_us));
+        roster
+    }
+
     /// Records the time of each place that is new in `after`. A node that replaces a member at its address inherits the
-    /// time. An only member, as after a restore, gets one when its cluster grows.
+    /// time.
     pub(crate) fn date_places(&mut self, before: &Membership, after: &Membership, now_us: u64) {
         let former = std::mem::take(&mut self.decisions.places);
         for Member { name, address, .. } in &after.members {
-            let is_kept = before.at_place(name, address).next().is_some();
-            let since_us = match former.get(address) {
-                Some(since_us) if is_kept => *since_us,
-                None if is_kept && (before.members.len() > 1 || after.members.len() == 1) => continue,
-                Some(_) | None => now_us,
+            let since_us = match before.at_place(name, address).next() {
+                Some(_) => former.get(address).copied(),
+                None => Some(now_us),
             };
-            self.decisions.places.insert(address.clone(), since_us);
+            let place = since_us.map(|since_us| (address.clone(), since_us));
+            self.decisions.places.extend(place);
         }
     }
 
@@ -358,7 +366,7 @@ mod tests {
             Vec::from_iter(places.map(|(address, since_us)| format!("{address}{since_us}"))).join(" ")
         };
         let (a, b, c) = ((1, "n1", "a"), (2, "n2", "b"), (3, "n3", "c"));
-        assert_eq!(dates(&[&[a], &[a], &[a, b], &[a, b, c]]), "a2 b2 c3");
+        assert_eq!(dates(&[&[a], &[a], &[a, b], &[a, b, c]]), "b2 c3");
         // A founder moves there and back, and rejoins.
         let (moved, rejoined) = ((2, "n2", "c"), (4, "n2", "b"));
         let steps: [&[_]; 5] = [&[a, b], &[a, moved], &[a, b], &[a, b, rejoined], &[a, rejoined]];

@@ -599,6 +599,68 @@ fn r111_the_cluster_that_an_operator_has_kept_last_wins() {
 }
 
 #[test]
+fn r111_a_recovery_inherits_the_decision_for_its_predecessor() {
+    let (mut cluster, _) = predecessor_back_in_full(35);
+    (3..5).for_each(|machine| cluster.kill(machine));
+    (0..3).for_each(|machine| cluster.release(machine));
+    cluster.run_for(WHILE);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    (1..3).for_each(|machine| cluster.wipe(machine));
+    cluster.recover(0);
+    cluster.run_for(WHILE);
+    (0..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..3);
+    (3..5).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(is_ready(&cluster, 0) && has_stopped(&cluster, 3) && has_stopped(&cluster, 4));
+}
+
+#[test]
+fn r110_a_single_recovered_node_beats_an_earlier_recovery() {
+    let mut cluster = site(3, 2, 36);
+    let former = cluster.remains(0).membership;
+    (0..3).for_each(|machine| cluster.kill(machine));
+    give_names(&mut cluster, [0, 3, 4]);
+    cluster.restore_from(0, None, &former);
+    [0, 3, 4].into_iter().for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, [0, 3, 4]);
+    write(&mut cluster, 0, "first");
+    (3..5).for_each(|machine| cluster.kill(machine));
+    cluster.restore_from(0, Some(1), &former);
+    list(&mut cluster, 0, &[]);
+    cluster.run_for(WHILE);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    write(&mut cluster, 0, "second");
+    (3..5).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 0, "second") && has_stopped(&cluster, 3) && has_stopped(&cluster, 4));
+}
+
+#[test]
+fn r111_a_cluster_that_has_grown_since_its_release_stays() {
+    let mut cluster = recovered(37, &[]);
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 0));
+    (1..3).for_each(|machine| cluster.kill(machine));
+    cluster.release(0);
+    let former = [cluster.files(1), cluster.files(2)];
+    (1..3).for_each(|machine| cluster.wipe(machine));
+    give_names(&mut cluster, [0, 1, 2]);
+    cluster.run_for(WHILE);
+    (0..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..3);
+    cluster.run_for(WHILE);
+    for (machine, files) in (1..3).zip(former) {
+        cluster.put_files(machine, files);
+    }
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(!has_stopped(&cluster, 0));
+}
+
+#[test]
 fn r111_one_directory_of_a_restore_that_was_given_up_stops_nothing() {
     let mut cluster = site(3, 0, 32);
     let former = cluster.remains(0).membership;

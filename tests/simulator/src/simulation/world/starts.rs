@@ -15,7 +15,7 @@ use crate::simulation::trace::Traced;
 pub(super) const START_AGAIN_US: Micros = 500_000;
 
 /// Wall-clock time at the start of the world, in microseconds since 1970.
-const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
+pub(super) const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
 
 /// Size of the parts of a snapshot in a script, whose states are tiny.
 const SCRIPTED_PART_BYTES: usize = 200;

@@ -17,13 +17,14 @@ use raftkv_core::internal::RemainingFiles;
 use raftkv_core::life::{Directory, Opened, Purpose, SimulatedDirectory};
 use raftkv_core::log::{Log, LogDamage, LogOwner, SurveyedLog, is_segment};
 use raftkv_core::membership::{Membership, Roster};
-use raftkv_core::recovery::{self, Loader, StateFiles, Successor, configuration_at};
+use raftkv_core::recovery::{self, Loader, Moment, StateFiles, Successor, configuration_at};
 use raftkv_core::store::base::{Base, Row, TwinBase};
 use raftkv_core::store::history::{History, HistoryStatistics};
 use raftkv_core::store::{StoreNumber, record_in};
 use raftkv_protocol::{CheckedCommand, ClusterId, Command, Member, NodeId, Revision, decode_command};
 use raftkv_raft::{EntryId, EntryKind, HardState, Index, Term};
 
+use super::super::starts::WORLD_BEGINS_US;
 use super::Cluster;
 
 /// A copy of a data directory.
@@ -204,7 +205,11 @@ impl Cluster {
         let cluster = ClusterId(self.world.machines[machine].rng.u64(2..));
         let (disk, name) = (self.disk(machine), &self.settings(machine).introduction.name);
         let log = (disk, self.world.log_config());
-        let origin = recovery::begin_anew(log, state, name, Successor { cluster, identity })
+        let moment = Moment {
+            now_us: self.has_wall_clocks.then(|| WORLD_BEGINS_US + self.world.now),
+            is_recovery: backup.is_none(),
+        };
+        let origin = recovery::begin_anew_at(log, state, name, (Successor { cluster, identity }, moment))
             .unwrap()
             .origin(backup);
         origin::store(disk, origin).unwrap();

@@ -283,7 +283,7 @@ impl Core {
                 cause,
                 explanation,
             };
-            self.presences.part = Part::Stopped(stop.clone());
+            (self.presences.part, self.presences.released) = (Part::Stopped(stop.clone()), None);
             self.presences.tell_now();
             self.set_aside();
             out.push(Output::RecordStop(Box::new(stop)));

@@ -1,10 +1,9 @@
 //! Records that an operator has kept this cluster against one to which it had given way (R111).
 //!
 //! A deleted file `stopped` alone proves little: the other cluster may still run, or the operator only wants to read the data.
-//! So all members must run, at the addresses that they had at the stop, and the released ones for a time in which they would
-//! hear a rival. A single node proves nothing.
+//! So all members must run, the released ones for a time in which they would hear a rival. A single node proves nothing.
 
-use raftkv_protocol::internal::{Condition, Decisions};
+use raftkv_protocol::internal::Condition;
 use raftkv_protocol::{ClusterId, ClusterVersion, Member};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{ChangeChecks, RoleName, Time};
@@ -23,8 +22,8 @@ impl Peers {
         let account = |member| self.statements.account(now, member);
         let released = others.clone().filter_map(|member| account(member)?.released);
         let mut released = Vec::from_iter(released.chain(core.presences.released));
-        let Decisions { places, dismissed } = &core.members.roster().decisions;
-        released.retain(|(rival, at)| dismissed.get(rival) < Some(at) && places.values().max() <= Some(at));
+        let dismissed = &core.members.roster().decisions.dismissed;
+        released.retain(|(rival, at_us)| dismissed.get(rival) < Some(at_us));
         released.retain(|_| members.len() > 1 && core.members.version() > ClusterVersion::V1);
         let is_missing = |one| account(one).is_none_or(|its| its.condition != Condition::Votes);
         let missing = others.find(|one| is_missing(*one) && !mutant("release_of_a_part_recorded"));

@@ -184,7 +184,9 @@ impl Newcomer {
         }
         let finding = match way_in {
             Some((cluster, command)) => {
-                format!("cluster {cluster} has a member at {at}, so no second one is formed; run: {command}")
+                format!(
+                    "cluster {cluster} has a member at {at}, so no second one is formed. It may be outdated, so start the nodes of --peers first, if they have data. To join it, run: {command}"
+                )
             }
             None => {
                 format!("no cluster is formed before the node at {at} has answered, because it may have one")
