@@ -75,6 +75,8 @@ pub struct Decisions {
     pub places: BTreeMap<Address, u64>,
     /// The clusters against which an operator has kept this one, with the time at which it had given way.
     pub dismissed: BTreeMap<ClusterId, u64>,
+    /// The clusters from which it was recovered or restored, the latest first.
+    pub ancestors: Vec<ClusterId>,
 }
 
 /// The address of a member in a configuration.

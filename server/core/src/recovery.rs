@@ -344,8 +344,11 @@ pub fn begin_anew_at<B: Base, D: Disk>(
             history,
             gap.unwrap_or(leap_into(successor.cluster)),
         )?;
-        let since_us = moment.now_us.filter(|_| version > ClusterVersion::V1);
-        let payload = membership.encode_with(&roster.for_successor(&membership, since_us), version);
+        let roster = roster.for_successor(latest.cluster, &membership, moment.now_us);
+        let payload = match version {
+            ClusterVersion::V1 => membership.encode(),
+            later => membership.encode_with(&roster, later),
+        };
         (membership, payload)
     };
     log::discard(disk)?;

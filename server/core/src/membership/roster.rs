@@ -17,8 +17,8 @@ use super::Membership;
 /// Log time for which a replacement is remembered: 24 hours.
 const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
 
-/// Number of dismissed clusters that are remembered.
-const MOST_DISMISSED: usize = 16;
+/// Number of dismissed clusters, and of ancestors, that are remembered.
+const MOST_CLUSTERS: usize = 16;
 
 /// Reservations, and the public ids and URLs of members. It is empty at cluster version 1. The fields, in this
 /// order, are its format.
@@ -126,7 +126,7 @@ impl Roster {
     pub(crate) fn dismiss(&mut self, rival: ClusterId, stopped_us: u64) {
         let dismissed = &mut self.decisions.dismissed;
         dismissed.remove(&rival);
-        if dismissed.len() >= MOST_DISMISSED
+        if dismissed.len() >= MOST_CLUSTERS
             && let Some((&oldest, _)) = dismissed.iter().min_by_key(|(_, at_us)| **at_us)
         {
             dismissed.remove(&oldest);
@@ -134,10 +134,17 @@ impl Roster {
         dismissed.insert(rival, stopped_us);
     }
 
-    /// The roster of a recovered or restored cluster. A dismissed cluster stays dismissed, and the only place is new.
-    pub(crate) fn for_successor(&self, successor: &Membership, now_us: Option<u64>) -> Roster {
+    /// The roster of a cluster that is recovered or restored from `former`. A dismissed cluster stays dismissed, and the only place is new.
+    pub(crate) fn for_successor(
+        &self,
+        former: ClusterId,
+        successor: &Membership,
+        now_us: Option<u64>,
+    ) -> Roster {
         let mut roster = Roster::default();
         roster.decisions.dismissed.clone_from(&self.decisions.dismissed);
+        let ancestors = [&former].into_iter().chain(&self.decisions.ancestors);
+        roster.decisions.ancestors.extend(ancestors.take(MOST_CLUSTERS));
         let places = successor.members.iter().map(|member| member.address.clone());
         roster.decisions.places.extend(places.zip(now_us));
         roster
@@ -339,7 +346,7 @@ mod tests {
         roster.decisions.places.insert("a".into(), 4);
         roster.dismiss(ClusterId(6), 8);
         let bytes = roster.encode_after(Vec::new()).unwrap();
-        assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08");
+        assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08\0");
         assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));
 
         (7..=22).for_each(|rival| roster.dismiss(ClusterId(rival), 100 - rival));

@@ -617,6 +617,28 @@ fn r111_a_recovery_inherits_the_decision_for_its_predecessor() {
 }
 
 #[test]
+fn r110_a_backup_that_knows_no_present_member_gives_a_successor() {
+    let mut cluster = site(3, 0, 38);
+    let backup = cluster.remains(0).membership;
+    for machine in 0..3 {
+        cluster.wipe(machine);
+        cluster.start(machine);
+        wait_for(&mut cluster, [machine]);
+        cluster.run_for(WHILE);
+    }
+    (0..3).for_each(|machine| cluster.kill(machine));
+    cluster.restore_from(0, Some(1), &backup);
+    list(&mut cluster, 0, &[]);
+    cluster.run_for(WHILE);
+    cluster.start(0);
+    wait_for(&mut cluster, [0]);
+    write(&mut cluster, 0, "new");
+    (1..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+}
+
+#[test]
 fn r110_a_single_recovered_node_beats_an_earlier_recovery() {
     let mut cluster = site(3, 2, 36);
     let former = cluster.remains(0).membership;

@@ -165,9 +165,8 @@ impl Newcomer {
             self.standing(now),
             Standing::Join | Standing::Wait(Obstacle::Foreign(..) | Obstacle::Ahead(_))
         );
-        let contact = self
-            .contact(now)
-            .and_then(|(list, _)| self.statements.last_at(&list.node.address));
+        let contact = self.contact(now).map(|(list, _)| &list.node.address);
+        let contact = contact.and_then(|address| self.statements.last_at(address));
         let has_stopped = |said: &Said| matches!(said.condition(), Some(Condition::Stopped(_)));
         let is_alone = now >= self.patient_until && contact.is_none_or(has_stopped);
         let is_its_cluster = self.rejoining.may_repair && (self.rejoining.cause().is_some() || is_alone);

@@ -81,13 +81,17 @@ pub(super) fn is_majority(members: &[Member], agrees: impl Fn(&Member) -> bool) 
     voters.clone().filter(|voter| agrees(voter)).count() * 2 > voters.count()
 }
 
+/// Returns whether this cluster was made from that of a node. Releases up to 0.5 record only its members.
+fn succeeds(own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
+    let is_ancestor = |cluster| own.decisions.ancestors.contains(&cluster);
+    has_any(list.members(), &own.predecessors) || said.cluster.is_some_and(is_ancestor)
+}
+
 /// Returns whether a node belongs to the predecessor, and stops when it hears this cluster. Releases up to 0.5 do not.
 pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &Introduced) -> bool {
     let will_stop = said.account.is_some() && list.has_place_of(node);
     planted!("successor_gives_way_to_the_dead" => return false);
-    own.has_written != Some(false)
-        && has_any(list.members(), &own.predecessors)
-        && (said.has_given_way() || will_stop)
+    own.has_written != Some(false) && succeeds(own, said, list) && (said.has_given_way() || will_stop)
 }
 
 /// A running node of another cluster.
@@ -120,7 +124,7 @@ impl Stranger<'_> {
                 its.decisions.places.get(address).zip(ours.places.get(address))
             });
         let (their_time, our_time) = times.max_by_key(|(one, other)| *one.max(other))?;
-        let is_related = self.is_of_our_data(own) || has_any(self.list.members(), &own.predecessors);
+        let is_related = self.is_of_our_data(own) || succeeds(own, self.said, self.list);
         let counts = match their_time > our_time {
             true => its.has_leader && its.has_written,
             false => own.has_written != Some(false),
@@ -135,7 +139,8 @@ impl Stranger<'_> {
     }
 
     fn is_successor(self, own: &OwnLog<'_>) -> bool {
-        has_any(&own.members.members, &self.list.predecessors)
+        let names_us = |its: &Account| its.decisions.ancestors.contains(&own.members.cluster);
+        has_any(&own.members.members, &self.list.predecessors) || self.said.account.iter().any(names_us)
     }
 
     /// Returns whether its list has this node, and that counts. It may be a drill to whose machine the node has come.
@@ -183,18 +188,17 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
         let running = Vec::from_iter(running.map(|other| other.said.identity));
         is_majority(one.list.members(), |voter| running.contains(&voter.identity))
     });
+    let is_weak = own.is_young || mutant("minority_stops_an_agreed_cluster");
     let (one, ground) = match (kept, successor, majority, claims.first()) {
         (Some(one), ..) if !is_heir(one) => (one, Ground::Dismissed),
         (Some(one), ..) | (_, Some(one), ..) => (one, Ground::Successor),
-        (.., Some(one), _) if has_any(one.list.members(), &own.predecessors) => match own.has_written {
+        (.., Some(one), _) if succeeds(own, one.said, one.list) => match own.has_written {
             Some(false) => (*one, Ground::Predecessor),
             Some(true) | None => (*one, Ground::OldRelease),
         },
         (.., Some(one), _) if one.is_successor(own) => (*one, Ground::Successor),
         (.., Some(one), _) => (*one, Ground::Majority),
-        (.., Some(one)) if own.is_young || mutant("minority_stops_an_agreed_cluster") => {
-            (*one, Ground::OneMember)
-        }
+        (.., Some(one)) if is_weak => (*one, Ground::OneMember),
         _ => return rival_of_a_fellow(own, table, now),
     };
     Some(Rival {
@@ -250,11 +254,10 @@ impl Rival {
                 "cluster {cluster} lists {name} as a member at this address, but this node belongs to another cluster, so \
                  both could accept writes. One of them may have begun on empty data directories"
             ),
-            Ground::Fellow => {
-                format!(
-                    "cluster {cluster} at {address} competes with this cluster for one of its members, so both could accept writes"
-                )
-            }
+            Ground::Fellow => format!(
+                "cluster {cluster} at {address} competes with this cluster for one of its members, so both could accept \
+                 writes"
+            ),
         };
         let is_listed = self.is_claimed || self.ground == Ground::OneMember;
         let verb = if is_listed { "replace" } else { "add" };

@@ -50,8 +50,7 @@ impl Core {
     /// A recovery or a restore lists the members of the former cluster as removed, last, in its bootstrap entry.
     fn predecessors(&self) -> Vec<NodeId> {
         let removed = self.first_members().into_iter().flat_map(|first| first.removed);
-        let latest = removed.rev().take(MAX_ADDRESSES);
-        latest.map(|member| member.identity).collect()
+        Vec::from_iter(removed.rev().take(MAX_ADDRESSES).map(|one| one.identity))
     }
 }
 
