@@ -9,9 +9,12 @@
 
 use std::error::Error;
 
+use bytes::Bytes;
 use raftkv_core::life::Purpose;
 use raftkv_core::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor, configuration_at};
-use raftkv_protocol::{ClusterId, ClusterVersion};
+use raftkv_core::store::base::Base;
+use raftkv_core::store::flush_metadata_in;
+use raftkv_protocol::ClusterId;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryId, Index, Term};
 
@@ -132,11 +135,16 @@ impl World {
         machine.joins = None;
         machine.is_recovered = true;
         machine.known_members = None;
-        self.tell_recovered(node, &begun, version);
+        // The roster follows the members, which must have the version of the directory.
+        let stored = flush_metadata_in(&machine.base.view()?)?.and_then(|flushed| flushed.bootstrap);
+        let members = begun.membership.encode_at(version);
+        let payload = stored.map(|entry| entry.payload);
+        let payload = payload.filter(|payload| payload.starts_with(&members));
+        self.tell_recovered(node, &begun, &payload.unwrap_or(members));
         Ok(())
     }
 
-    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew, version: ClusterVersion) {
+    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew, payload: &Bytes) {
         let bootstrap = EntryId {
             term: Term(1),
             index: Index::FIRST,
@@ -150,7 +158,7 @@ impl World {
             format!("{begun:?}")
         });
         let entry_at = |id| Entry {
-            payload: begun.membership.encode_at(version),
+            payload: payload.clone(),
             ..configuration_at(id, &begun.membership)
         };
         let recovery = Recovery {
