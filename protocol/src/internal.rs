@@ -19,7 +19,9 @@ pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
 pub use pieces::{Flush, FoundRows, PIECES, Pieces, WantedRows};
 pub use placement::{Placement, Sites};
 pub use reason::Reason;
-pub use statement::{Account, Condition, Decisions, Occasion, Residence, STATEMENTS, Statement, StopCause};
+pub use statement::{
+    Account, Condition, Decisions, Occasion, Release, Residence, STATEMENTS, Statement, StopCause,
+};
 
 /// Name of the role that permits backups and archiving. It is stored like any other role.
 pub const BACKUP_ROLE: &str = "raftkv:backup";

@@ -161,8 +161,8 @@ impl Message {
         };
         match self {
             Message::Peer(message) => encode_known(message),
-            Message::Node(NodeMessage::Statement(statement)) if features & STATEMENTS == 0 => {
-                if !statement.is_outdated() {
+            Message::Node(NodeMessage::Statement(_)) if features & STATEMENTS == 0 => {
+                if !self.is_withheld() {
                     self.clone().without_account().encode(out, features);
                 }
             }

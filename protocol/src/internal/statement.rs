@@ -1,6 +1,6 @@
 //! The statement of a node about itself and its files. Each one extends an older message, which older nodes get instead.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,8 @@ pub const STATEMENTS: u64 = 1 << 29;
 pub struct Statement {
     pub occasion: Occasion,
     pub account: Account,
+    /// Whether a node without [`STATEMENTS`] gets the older message. It would take the announcement of a former machine for a move.
+    pub has_older_form: bool,
 }
 
 /// The older message in a [`Statement`].
@@ -63,8 +65,19 @@ pub struct Account {
     pub has_leader: bool,
     /// The records in its last configuration.
     pub decisions: Decisions,
-    /// The cluster to which it had given way before an operator released it, with the time of that stop.
-    pub released: Option<(ClusterId, u64)>,
+    /// The addresses at which its cluster has or had a member.
+    pub addresses: BTreeSet<Address>,
+    /// Its last stop, if an operator has ended that.
+    pub released: Option<Release>,
+}
+
+/// A stop that an operator has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Release {
+    /// The cluster to which the node had given way.
+    pub rival: ClusterId,
+    /// The time of the stop, in microseconds since 1970.
+    pub stopped_us: u64,
 }
 
 /// The decisions of operators that matter when two clusters meet. The times are in microseconds since 1970. This is also a
@@ -134,11 +147,26 @@ impl From<Occasion> for Message {
     }
 }
 
-impl Statement {
-    /// Returns whether its sender has missed a move. A node without [`STATEMENTS`] would take its announcement for another one.
+impl Account {
+    /// The account of a node that cannot use its files, and so knows only their cluster and their last readable entry.
     #[must_use]
-    pub fn is_outdated(&self) -> bool {
-        self.account.condition == Condition::Stopped(StopCause::Outdated)
+    pub fn of_damaged_files(cluster: ClusterId, last: (u64, u64)) -> Account {
+        Account {
+            cluster,
+            last,
+            condition: Condition::Damaged,
+            residence: None,
+            term_start: None,
+            has_written: false,
+            first_revision: None,
+            rival: None,
+            is_claimed: false,
+            misses: Vec::new(),
+            has_leader: false,
+            decisions: Decisions::default(),
+            addresses: BTreeSet::new(),
+            released: None,
+        }
     }
 }
 
@@ -156,6 +184,12 @@ impl Occasion {
 }
 
 impl Message {
+    /// Returns whether this is a statement of which a node without [`STATEMENTS`] gets nothing.
+    #[must_use]
+    pub fn is_withheld(&self) -> bool {
+        matches!(self, Message::Node(NodeMessage::Statement(statement)) if !statement.has_older_form)
+    }
+
     /// The form for a node without [`STATEMENTS`].
     #[must_use]
     pub fn without_account(self) -> Message {

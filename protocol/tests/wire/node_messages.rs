@@ -182,7 +182,7 @@ fn pieces_keep_their_bytes_and_go_only_to_a_node_with_their_feature() {
 #[test]
 fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     use raftkv_protocol::internal::{
-        Account, Condition, Decisions, Occasion, Residence, STATEMENTS, Statement, StopCause,
+        Account, Condition, Decisions, Occasion, Release, Residence, STATEMENTS, Statement, StopCause,
     };
     let presence = raftkv_protocol::Presence {
         cluster: ClusterId(5),
@@ -213,18 +213,23 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
             dismissed: [(ClusterId(6), 8)].into(),
             ancestors: vec![ClusterId(3)],
         },
-        released: Some((ClusterId(6), 9)),
+        addresses: ["d".into()].into(),
+        released: Some(Release {
+            rival: ClusterId(6),
+            stopped_us: 9,
+        }),
     };
     let occasion = Occasion::Announces(presence);
     let mut statement = Box::new(Statement {
         occasion: occasion.clone(),
         account,
+        has_older_form: false,
     });
     let message = NodeMessage::Statement(statement.clone());
     let encoded = sent(&message, KNOWN_FEATURES);
     assert_eq!(encoded[2], 11);
     assert!(
-        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\0\x01\x01c\x04\x01\x06\x08\x01\x03\x01\x06\x09"),
+        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\0\x01\x01c\x04\x01\x06\x08\x01\x03\x01\x01d\x01\x06\x09\0"),
         "{encoded:?}"
     );
     assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
@@ -233,7 +238,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     let mut nothing = bytes::BytesMut::new();
     Message::Node(message).encode(&mut nothing, KNOWN_FEATURES & !STATEMENTS);
     assert!(nothing.is_empty());
-    statement.account.condition = Condition::Votes;
+    statement.has_older_form = true;
     let message = NodeMessage::Statement(statement);
     assert_eq!(
         Message::decode(sent(&message, KNOWN_FEATURES & !STATEMENTS)),

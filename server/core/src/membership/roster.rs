@@ -1,7 +1,7 @@
 //! The part of the member list that consensus does not use: reservations, public ids, URLs, recent
 //! replacements, preferred leaders, and the decisions of operators about other clusters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::internal::Decisions;
 use raftkv_protocol::{
@@ -20,6 +20,9 @@ const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
 /// Number of dismissed clusters, and of ancestors, that are remembered.
 const MOST_CLUSTERS: usize = 16;
 
+/// Number of former addresses that are remembered.
+const MOST_LEFT: usize = 32;
+
 /// Reservations, and the public ids and URLs of members. It is empty at cluster version 1. The fields, in this
 /// order, are its format.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +40,9 @@ pub struct Roster {
     pub(crate) preference: Preference,
     #[serde(skip)]
     pub(crate) decisions: Decisions,
+    /// The addresses at which the cluster had a member, and has none now, the latest first.
+    #[serde(skip)]
+    left: Vec<Address>,
 }
 
 /// The members that should lead. A name outlasts the identities of its node.
@@ -150,9 +156,13 @@ impl Roster {
         roster
     }
 
-    /// Records the time of each place that is new in `after`. A node that replaces a member at its address inherits the
-    /// time.
+    /// Records the addresses that `after` leaves, and the time of each place that is new in it. A node that replaces a member
+    /// at its address inherits the time.
     pub(crate) fn date_places(&mut self, before: &Membership, after: &Membership, now_us: u64) {
+        let known = before.members.iter().map(|member| &member.address);
+        let is_left = |address: &&Address| after.members.iter().all(|member| member.address != **address);
+        let left = known.chain(&self.left).filter(is_left);
+        self.left = left.take(MOST_LEFT).cloned().collect();
         let former = std::mem::take(&mut self.decisions.places);
         for Member { name, address, .. } in &after.members {
             let since_us = match before.at_place(name, address).next() {
@@ -162,6 +172,21 @@ impl Roster {
             let place = since_us.map(|since_us| (address.clone(), since_us));
             self.decisions.places.extend(place);
         }
+    }
+
+    /// The addresses at which the cluster has or had a member. Releases up to 0.5 store no former ones, but the `first` members
+    /// show those of the founders. A restored cluster has never had that of its first entry, which is from the backup.
+    pub(crate) fn addresses(&self, first: Option<Membership>, current: &Membership) -> BTreeSet<Address> {
+        let mut addresses = BTreeSet::from_iter(self.left.iter().cloned());
+        if let Some(first) = first {
+            let founders = first.members.into_iter().map(|founder| founder.address);
+            match first.removed.is_empty() {
+                true => addresses.extend(founders),
+                false => founders.for_each(|address| _ = addresses.remove(&address)),
+            }
+        }
+        addresses.extend(current.everyone().map(|member| member.address.clone()));
+        addresses
     }
 
     /// The last node that has recently taken the place of a member.
@@ -236,6 +261,7 @@ impl Roster {
             replacements: self.replacements.clone(),
             preference: self.preference.clone(),
             decisions: self.decisions.clone(),
+            left: self.left.clone(),
         };
         next.preference.names.retain(|name| after.named(name).is_some());
         next.replacements.retain(|one| after.named(&one.name).is_some());
@@ -265,17 +291,23 @@ impl Roster {
             && self.replacements.is_empty()
             && self.preference.names.is_empty()
             && self.decisions == Decisions::default()
+            && self.left.is_empty()
     }
 
     pub(super) fn encode_after(&self, members: Vec<u8>) -> postcard::Result<Vec<u8>> {
         let bytes = postcard::to_extend(self, members)?;
-        if self.decisions != Decisions::default() {
-            return postcard::to_extend(&(&self.replacements, &self.preference, &self.decisions), bytes);
-        }
-        match (self.replacements.is_empty(), self.preference.names.is_empty()) {
-            (true, true) => Ok(bytes),
-            (false, true) => postcard::to_extend(&self.replacements, bytes),
-            (_, false) => postcard::to_extend(&(&self.replacements, &self.preference), bytes),
+        // The fields at the end are left out while they are empty.
+        let (replacements, preference, decisions) = (&self.replacements, &self.preference, &self.decisions);
+        if !self.left.is_empty() {
+            postcard::to_extend(&(replacements, preference, decisions, &self.left), bytes)
+        } else if *decisions != Decisions::default() {
+            postcard::to_extend(&(replacements, preference, decisions), bytes)
+        } else if !preference.names.is_empty() {
+            postcard::to_extend(&(replacements, preference), bytes)
+        } else if !replacements.is_empty() {
+            postcard::to_extend(replacements, bytes)
+        } else {
+            Ok(bytes)
         }
     }
 
@@ -288,7 +320,10 @@ impl Roster {
             (roster.preference, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            roster.decisions = postcard::from_bytes(rest)?;
+            (roster.decisions, rest) = postcard::take_from_bytes(rest)?;
+        }
+        if !rest.is_empty() {
+            roster.left = postcard::from_bytes(rest)?;
         }
         Ok(roster)
     }
@@ -341,13 +376,17 @@ mod tests {
     }
 
     #[test]
-    fn the_decisions_come_last_and_keep_the_latest_dismissals() {
+    fn the_decisions_precede_the_former_addresses_and_keep_the_latest_dismissals() {
         let mut roster = Roster::default();
         roster.decisions.places.insert("a".into(), 4);
         roster.dismiss(ClusterId(6), 8);
         let bytes = roster.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08\0");
         assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));
+        roster.left.push("b".into());
+        let longer = roster.encode_after(Vec::new()).unwrap();
+        assert_eq!(longer, [&bytes[..], b"\x01\x01b"].concat());
+        assert_eq!(Roster::decode(&longer).as_ref(), Ok(&roster));
 
         (7..=22).for_each(|rival| roster.dismiss(ClusterId(rival), 100 - rival));
         let kept = roster.decisions.dismissed.keys();
@@ -370,14 +409,17 @@ mod tests {
                 roster.date_places(&cluster(step[0]), &cluster(step[1]), now_us);
             }
             let places = roster.decisions.places.iter();
-            Vec::from_iter(places.map(|(address, since_us)| format!("{address}{since_us}"))).join(" ")
+            let places = places.map(|(address, since_us)| format!("{address}{since_us}"));
+            let left = roster.left.iter().map(|address| format!("-{address}"));
+            Vec::from_iter(places.chain(left)).join(" ")
         };
         let (a, b, c) = ((1, "n1", "a"), (2, "n2", "b"), (3, "n3", "c"));
         assert_eq!(dates(&[&[a], &[a], &[a, b], &[a, b, c]]), "b2 c3");
         // A founder moves there and back, and rejoins.
         let (moved, rejoined) = ((2, "n2", "c"), (4, "n2", "b"));
         let steps: [&[_]; 5] = [&[a, b], &[a, moved], &[a, b], &[a, b, rejoined], &[a, rejoined]];
-        assert_eq!(dates(&steps), "b2");
+        assert_eq!(dates(&steps), "b2 -c");
+        assert_eq!(dates(&[&[a, b], &[a, moved], &[a], &[a]]), "-c -b");
         assert_eq!(dates(&[&[a, b], &[a, b, rejoined], &[a, rejoined]]), "");
     }
 

@@ -72,8 +72,24 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a former machine with an uncommitted configuration displaces the moved node (R108)",
     ),
     (
-        "empty_node_joins_a_drill",
-        "an empty node joins a drill that has used its machine, and its own cluster stops (R110)",
+        "empty_node_joins_any_caller",
+        "an empty node joins a drill or a predecessor while its own cluster is down (R110)",
+    ),
+    (
+        "damaged_node_joins_the_predecessor",
+        "a damaged node gives up the files of its cluster for a place in the predecessor (R110)",
+    ),
+    (
+        "ancestors_forgotten",
+        "a cluster serves beside its successor, because it has replaced all members of the backup (R110)",
+    ),
+    (
+        "release_of_an_unused_node_recorded",
+        "a single node that an operator has only read stops a majority (R111)",
+    ),
+    (
+        "older_leader_hears_a_start_first",
+        "a leader of an older release moves a member back to its former machine, and both directories stop (R108)",
     ),
     (
         "rejoin_with_any_cluster",

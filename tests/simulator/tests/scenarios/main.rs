@@ -15,6 +15,7 @@ mod flushes;
 mod forced;
 mod founding;
 mod histories;
+mod homes;
 mod joining;
 mod local_watches;
 mod login_key;

@@ -12,12 +12,12 @@ fn site(size: usize, spares: usize, seed: u64) -> Cluster {
     site_with(size, spares, seed, true)
 }
 
-fn has_stopped(cluster: &Cluster, machine: usize) -> bool {
+pub(super) fn has_stopped(cluster: &Cluster, machine: usize) -> bool {
     problem(cluster, machine).contains("This cluster has stopped")
 }
 
 /// Loses all of three nodes, and recovers the first alone.
-fn recovered(seed: u64, listed: &[usize]) -> Cluster {
+pub(super) fn recovered(seed: u64, listed: &[usize]) -> Cluster {
     let mut cluster = site(3, 0, seed);
     let former = cluster.remains(0).membership;
     (0..3).for_each(|machine| cluster.kill(machine));
@@ -113,7 +113,7 @@ fn r110_a_drill_at_another_address_stops_nothing() {
 }
 
 /// Makes these machines node1 to node3 of one list of peers.
-fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
+pub(super) fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
     let places = [0, 1, 2].map(|place| (name(place + 1), address(machines[place] + 1)));
     for (machine, (own, _)) in machines.into_iter().zip(&places) {
         let mut flags = cluster.settings(machine).clone();
@@ -123,7 +123,7 @@ fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
 }
 
 /// Loses all of three nodes, and recovers the first with new members on the fourth and the fifth machine.
-fn recovered_with_new_members(seed: u64) -> Cluster {
+pub(super) fn recovered_with_new_members(seed: u64) -> Cluster {
     let mut cluster = site(3, 2, seed);
     let former = cluster.remains(0).membership;
     (0..3).for_each(|machine| cluster.kill(machine));
@@ -162,51 +162,9 @@ fn r110_a_member_that_has_missed_the_first_write_stops_no_successor() {
 }
 
 #[test]
-fn an_empty_member_of_a_successor_learns_of_its_place_by_asking() {
-    let mut cluster = recovered_with_new_members(22);
-    write(&mut cluster, 0, "new");
-    cluster.wipe(0);
-    cluster.start(0);
-    cluster.run_for(Duration::from_secs(1));
-    assert!(cluster.is_formed(0) || problem(&cluster, 0).contains("rejoins its cluster"));
-}
-
-#[test]
-fn a_stopped_node_of_the_predecessor_holds_up_no_rejoin() {
-    let mut cluster = recovered_with_new_members(23);
-    write(&mut cluster, 0, "new");
-    cluster.start(1);
-    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 1));
-    cluster.wipe(0);
-    cluster.start(0);
-    wait_for(&mut cluster, [0]);
-    assert!(has(&mut cluster, 0, "new"));
-    let warnings = cluster.node(0).warnings(cluster.now);
-    assert!(warnings.iter().all(|warning| !warning.text.contains("may write")));
-}
-
-#[test]
-fn r110_an_empty_member_of_a_successor_does_not_join_the_predecessor() {
-    let mut cluster = recovered_with_new_members(18);
-    write(&mut cluster, 0, "new");
-    cluster.run_for(WHILE);
-    cluster.wipe(0);
-    // Only the predecessor has a majority at first, and its answers arrive last.
-    cluster.set_delays(|from, to| Duration::from_millis(if [from, to].contains(&1) { 10 } else { 1 }));
-    cluster.kill(4);
-    (1..3).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 1..3);
-    for machine in [0, 4] {
-        cluster.start(machine);
-        cluster.run_for(WHILE);
-    }
-    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
-}
-
-#[test]
 fn r110_a_predecessor_stops_although_it_has_won_an_empty_member() {
     // The shared place is a founder's, or one that the predecessor has got by a move after the backup.
-    for (shared, is_listed) in [(2, true), (2, false), (3, true), (3, false)] {
+    for shared in [2, 3] {
         let mut cluster = site(3, 3, 19);
         let former = cluster.remains(0).membership;
         if shared == 3 {
@@ -225,9 +183,7 @@ fn r110_a_predecessor_stops_although_it_has_won_an_empty_member() {
         cluster.run_for(WHILE);
         (4..6).for_each(|machine| cluster.kill(machine));
         cluster.wipe(shared);
-        if !is_listed {
-            give_names(&mut cluster, [0, 1, shared]);
-        }
+        give_names(&mut cluster, [0, 1, shared]);
         [0, 1, shared]
             .into_iter()
             .for_each(|machine| cluster.start(machine));
@@ -355,25 +311,6 @@ fn r110_a_move_onto_the_machines_of_a_running_drill_stops_nothing() {
         cluster.start(3);
         cluster.run_for(WHILE * 2);
         assert!([0, 1, 3].into_iter().all(|machine| is_ready(&cluster, machine)));
-    }
-}
-
-#[test]
-fn an_empty_node_says_that_the_cluster_of_its_peers_has_stopped() {
-    let mut cluster = recovered_with_new_members(26);
-    write(&mut cluster, 0, "new");
-    (1..3).for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE);
-    cluster.wipe(0);
-    give_names(&mut cluster, [0, 1, 2]);
-    cluster.start(0);
-    for _ in 0..3 {
-        cluster.run_for(WHILE);
-        assert!(
-            problem(&cluster, 0).contains("has stopped: follow its status"),
-            "{}",
-            problem(&cluster, 0)
-        );
     }
 }
 
@@ -680,6 +617,43 @@ fn r111_a_cluster_that_has_grown_since_its_release_stays() {
     (1..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(WHILE);
     assert!(!has_stopped(&cluster, 0));
+}
+
+#[test]
+fn r111_a_single_node_is_kept_after_a_write() {
+    for has_written in [true, false] {
+        let mut cluster = site(3, 0, 39);
+        (0..3).for_each(|machine| cluster.kill(machine));
+        cluster.wipe(0);
+        list(&mut cluster, 0, &[]);
+        cluster.run_for(WHILE);
+        cluster.start(0);
+        wait_for(&mut cluster, [0]);
+        write(&mut cluster, 0, "alone");
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_until("it gives way", |cluster| has_stopped(cluster, 0));
+        (1..3).for_each(|machine| cluster.kill(machine));
+        cluster.release(0);
+        cluster.run_for(WHILE);
+        cluster.start(0);
+        cluster.run_for(WHILE);
+        let warns = |cluster: &Cluster| {
+            let warnings = cluster.node(0).warnings(cluster.now);
+            warnings
+                .iter()
+                .any(|warning| warning.text.contains("write a key"))
+        };
+        assert!(has(&mut cluster, 0, "alone") && warns(&cluster));
+        if has_written {
+            write(&mut cluster, 0, "kept");
+        }
+        cluster.run_for(WHILE);
+        assert_eq!(warns(&cluster), !has_written);
+        (1..3).for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        let stopped = [0, 1, 2].map(|machine| has_stopped(&cluster, machine));
+        assert_eq!(stopped, [!has_written, has_written, has_written]);
+    }
 }
 
 #[test]

@@ -82,7 +82,7 @@ pub(super) fn move_node3(cluster: &mut Cluster, members: &[usize]) {
 }
 
 /// Starts a machine that waits beside its files.
-fn damage(cluster: &mut Cluster, machine: usize) {
+pub(super) fn damage(cluster: &mut Cluster, machine: usize) {
     wait_beside(cluster, machine, cluster.remains(machine));
 }
 
@@ -209,6 +209,24 @@ fn r108_a_node_that_heard_nobody_at_its_new_address_can_return() {
     cluster.kill(3);
     cluster.start(2);
     wait_for(&mut cluster, 0..3);
+}
+
+#[test]
+fn r108_a_leader_of_an_older_release_moves_no_member_back() {
+    let mut cluster = Cluster::new((1..=4).map(|number| config(number, &[1, 2, 3])).collect(), 43);
+    cluster.set_old_builds(&[0]);
+    (0..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..3);
+    move_node3(&mut cluster, &[0, 1, 3]);
+    cluster.call(0, transfer(Some(name(1)))).outcome.unwrap();
+    cluster.kill(3);
+    cluster.run_for(WHILE);
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    assert!(problem(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004"));
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    write(&mut cluster, 3, "moved");
 }
 
 #[test]

@@ -21,6 +21,7 @@ use super::formed::Formed;
 use super::peers::standing::bootstrap::Bootstrapped;
 use super::peers::standing::loss::RejoinProgress;
 use super::peers::standing::newcomer::Newcomer;
+use super::repair::donor::Donor;
 use super::shared::outbox::Outbox;
 use super::shared::warnings::Reported;
 use super::types::config::ReplicaSettings;
@@ -42,6 +43,7 @@ pub struct Replica {
     reported: Reported,
     /// The repair of a node that has lost its log and was admitted again.
     rejoin: Option<RejoinProgress>,
+    donor: Donor,
     /// Whether [`Output::Restart`] was given.
     has_left: bool,
     out: Outbox,

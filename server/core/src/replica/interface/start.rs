@@ -1,6 +1,7 @@
 //! The value from which a replica is made.
 
 use raftkv_protocol::Revision;
+use raftkv_protocol::internal::Release;
 use raftkv_raft::{RestoreError, Time};
 
 use super::{Phase, Replica};
@@ -9,6 +10,7 @@ use crate::replica::formed::Formed;
 use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::peers::standing::member::ignored_flags;
 use crate::replica::peers::standing::newcomer::Newcomer;
+use crate::replica::repair::donor::Donor;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::may_grow;
 use crate::replica::shared::outbox::Outbox;
@@ -91,6 +93,7 @@ impl Replica {
             wall_origin_us: None,
             reported: Reported::default(),
             rejoin: None,
+            donor: Donor::default(),
             has_left: false,
             out,
         };
@@ -127,7 +130,8 @@ impl Replica {
                     });
                     formed.core.presences.part = Part::Stopped(stop);
                 } else if let Some(defeat) = found.defeat.filter(|defeat| defeat.cluster == cluster) {
-                    formed.core.presences.released = Some((defeat.rival, defeat.at_us));
+                    let (rival, stopped_us) = (defeat.rival, defeat.at_us);
+                    formed.core.presences.released = Some(Release { rival, stopped_us });
                 }
                 if let Some(origin) = found.origin {
                     formed.set_origin(now, origin);

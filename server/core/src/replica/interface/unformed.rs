@@ -1,5 +1,6 @@
 //! The events of a node without a log, and the creation of its log.
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
@@ -7,18 +8,34 @@ use super::{Author, Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::peers::standing::bootstrap::Bootstrapped;
 use crate::replica::peers::standing::loss::RejoinProgress;
+use crate::replica::types::mend::Mended;
 use crate::replica::{Input, LogEvent, Output};
 
 impl Replica {
     pub(super) fn handle_unformed(&mut self, now: Time, event: Input) {
-        if let Phase::Newcomer(newcomer) = &mut self.phase
-            && let Some(bootstrapped) = newcomer.handle(now, event, &mut self.out)
-        {
-            if bootstrapped.admitted_as.is_some() {
-                mark("node let into a running cluster");
-                self.rejoin = newcomer.rejoining.cause().map(RejoinProgress::new);
+        let Phase::Newcomer(newcomer) = &mut self.phase else {
+            return;
+        };
+        match (event, newcomer.rejoining.remains()) {
+            (Input::Message(NodeMessage::AskPieces(request)), Some(remains)) => {
+                self.donor.asked(remains, *request, &mut self.out);
             }
-            self.create_log(bootstrapped, Author::Another);
+            (Input::Mended(result), Some(remains)) => {
+                if let Mended::Read(read) = *result {
+                    let name = &self.settings.introduction.name;
+                    self.donor.send(remains, name, read, &mut self.out);
+                }
+            }
+            (event, _) => {
+                let Some(bootstrapped) = newcomer.handle(now, event, &mut self.out) else {
+                    return;
+                };
+                if bootstrapped.admitted_as.is_some() {
+                    mark("node let into a running cluster");
+                    self.rejoin = newcomer.rejoining.cause().map(RejoinProgress::new);
+                }
+                self.create_log(bootstrapped, Author::Another);
+            }
         }
     }
 

@@ -11,8 +11,10 @@
 //! integrity/       comparison of states and stored records, and verification of files
 //! state_repair.rs  a damaged state, fetched again from another member
 //! discarding.rs    damaged history and damaged log that the state does not need
+//! donor.rs         rows for the repair of other members, from a node that has lost its log
 //! ```
 
 pub(super) mod discarding;
+pub(super) mod donor;
 pub(super) mod integrity;
 pub(super) mod state_repair;

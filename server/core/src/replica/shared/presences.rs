@@ -3,7 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::{Address, ClusterId, Introduction, NodeId};
+use raftkv_protocol::internal::Release;
+use raftkv_protocol::{Address, Introduction, NodeId};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::members::is_only_voter;
@@ -63,8 +64,8 @@ pub(crate) struct Contender {
 pub(crate) struct Presences {
     pub(crate) incarnation: u64,
     pub(crate) part: Part,
-    /// The cluster to which this node had given way before an operator released it, with the time of that stop.
-    pub(crate) released: Option<(ClusterId, u64)>,
+    /// The last stop of this node, if an operator has ended it.
+    pub(crate) released: Option<Release>,
     /// Whether requests wait until a restored cluster has a second voter.
     pub(crate) awaits_second_voter: bool,
     pub(crate) next_telling: Time,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftkv_core::data_directory::{origin, stop};
 use raftkv_core::internal::{Output, Restart};
 use raftkv_core::replica::{LogEvent, Token};
-use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, PeerMessage, Response};
 
 use super::clients::Reply;
@@ -246,9 +246,7 @@ impl World {
             return;
         }
         self.upgrades.sign(from, &mut message);
-        if matches!(&message, Message::Node(NodeMessage::Statement(one)) if one.is_outdated())
-            && self.upgrades.is_old(to)
-        {
+        if message.is_withheld() && self.upgrades.is_old(to) && !self.upgrades.is_old(from) {
             return;
         }
         // No release sends or reads an account.

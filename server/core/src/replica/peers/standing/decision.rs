@@ -30,8 +30,9 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
 use super::ALIVE;
-use super::rivals::{OwnLog, Rival, rival, yields};
+use super::rivals::{OwnLog, Rival, has_any, rival, yields};
 use super::statements::{Introduced, Said, Statements};
+use crate::membership::Membership;
 use crate::replica::shared::members::others;
 
 /// What a node knows about itself.
@@ -132,41 +133,65 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
     }
 }
 
-/// The newest list of the running cluster in which a node without a log asks for its place. Of several, that is the one of its
-/// files or flags, and then a successor (R110). `joined` has the addresses through which it joins.
-pub(super) fn home<'a>(
-    node: &Introduction,
-    of_files: Option<ClusterId>,
-    joined: &[Address],
-    statements: &'a Statements,
-    now: Time,
-) -> Option<&'a Introduced> {
-    let is_peer = |member: &Member| others(node).any(|(_, address)| *address == member.address);
-    // The node has no records. If its flags name no member of a restored cluster, that may be a drill.
-    let is_unnamed = |list: &Introduced| {
-        !list.predecessors.is_empty() && others(node).next().is_some() && !list.members().iter().any(is_peer)
-    };
-    let running = || {
-        statements.lists().filter(|(list, _)| {
-            let is_meant = joined.contains(&list.node.address)
-                || (list.has_place_of(node) && (!is_unnamed(list) || mutant("empty_node_joins_a_drill")));
-            is_meant && now.since(list.at) < ALIVE
+/// What leads a node without a log to its cluster (R110). A call alone does not: the caller may be a drill, or a predecessor.
+pub(super) struct Leads<'a> {
+    pub(super) node: &'a Introduction,
+    /// The members in its damaged files.
+    pub(super) files: Option<&'a Membership>,
+    /// The addresses through which it joins.
+    pub(super) joined: &'a [Address],
+}
+
+impl Leads<'_> {
+    fn addresses(&self) -> impl Iterator<Item = &Address> {
+        let all = others(self.node).map(|(_, address)| address).chain(self.joined);
+        all.filter(|address| **address != self.node.address)
+    }
+
+    /// Returns whether a cluster is that of the files, or answers at one of the addresses.
+    fn name(&self, cluster: ClusterId, statements: &Statements, now: Time) -> bool {
+        let mut answers = self.addresses().filter_map(|address| statements.at(now, address));
+        self.files.is_some_and(|files| files.cluster == cluster)
+            || answers.any(|said| said.cluster == Some(cluster))
+    }
+
+    /// Returns whether the node may ask the cluster at an address for its place. If no files or answers name that, it must have
+    /// had all addresses of the flags. Releases up to 0.5 do not tell theirs.
+    pub(super) fn permit(&self, address: &Address, statements: &Statements, now: Time) -> bool {
+        planted!("empty_node_joins_any_caller" => return true);
+        statements.at(now, address).is_some_and(|said| {
+            let has_had = |at| said.account.iter().all(|its| its.addresses.contains(at));
+            let is_named = |cluster| self.name(cluster, statements, now);
+            said.cluster.is_some_and(is_named) || (self.files.is_none() && self.addresses().all(has_had))
         })
-    };
-    let (_, preferred) = running().max_by_key(|(list, formed)| {
-        let at = &list.node.address;
-        let is_named = of_files == Some(formed.cluster) || joined.contains(at) || is_listed(node, at);
-        (
-            is_named,
-            list.has_place_of(node),
-            list.predecessors.len(),
-            formed.cluster.0,
-        )
-    })?;
-    let of_it = running().filter(|(list, formed)| {
-        list.has_place_of(node) && (formed.cluster == preferred.cluster || mutant("rejoin_with_any_cluster"))
-    });
-    of_it.map(|(list, _)| list).max_by_key(|list| list.at)
+    }
+
+    /// The newest list of the cluster in which the node asks for its place. Of several, that is a named one, and then a successor.
+    pub(super) fn home<'a>(&self, statements: &'a Statements, now: Time) -> Option<&'a Introduced> {
+        let removed = self.files.iter().flat_map(|files| &files.removed);
+        let removed = Vec::from_iter(removed.map(|one| one.identity));
+        let running = || {
+            statements.lists().filter(|(list, formed)| {
+                let is_predecessor = self.files.is_some_and(|files| files.cluster != formed.cluster)
+                    && has_any(list.members(), &removed)
+                    && !mutant("damaged_node_joins_the_predecessor");
+                // `--join` can have another name for the address. Such a node asks only the callers that are permitted.
+                let is_meant = !self.joined.is_empty() || self.permit(&list.node.address, statements, now);
+                let is_of_interest = list.has_place_of(self.node) || self.joined.contains(&list.node.address);
+                is_meant && is_of_interest && !is_predecessor && now.since(list.at) < ALIVE
+            })
+        };
+        let (_, preferred) = running().max_by_key(|(list, formed)| {
+            let is_named = self.name(formed.cluster, statements, now);
+            let has_place = list.has_place_of(self.node);
+            (is_named, has_place, list.predecessors.len(), formed.cluster.0)
+        })?;
+        let of_it = running().filter(|(list, formed)| {
+            list.has_place_of(self.node)
+                && (formed.cluster == preferred.cluster || mutant("rejoin_with_any_cluster"))
+        });
+        of_it.map(|(list, _)| list).max_by_key(|list| list.at)
+    }
 }
 
 /// The first of the obstacles in their order.

@@ -7,28 +7,24 @@
 //! ```
 
 mod advice;
-mod pieces;
 mod rejoining;
 
-use std::collections::BTreeSet;
-
-use raftkv_protocol::internal::{Account, Condition, Decisions, NodeMessage, Occasion, Statement};
+use raftkv_protocol::internal::{Account, NodeMessage, Occasion, Statement};
 use raftkv_protocol::{
     Address, ClusterId, ClusterVersion, Introduction, JoinRequest, JoinRequestPath, Member,
-    MembershipMessage, MembershipStatus, NodeId, PeerMessage, VersionMessage,
+    MembershipMessage, MembershipStatus, PeerMessage, VersionMessage,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mark, planted};
 
 use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
-use super::decision::{Obstacle, Own, Peer, Stance, Standing, decide, home, is_listed, lists};
-use super::statements::{Introduced, Said, Statements};
+use super::decision::{Leads, Obstacle, Own, Peer, Stance, Standing, decide, is_listed, lists};
+use super::statements::{Introduced, Statements};
 use super::{CALL_INTERVAL, Logged, PATIENCE, REPEAT_INTERVAL, send, send_version};
 use crate::replica::shared::members::others;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::config::ReplicaSettings;
-use crate::replica::types::mend::Mended;
 use crate::replica::{DataLoss, Input, LogEvent};
 
 /// A node without a log.
@@ -48,8 +44,6 @@ pub(crate) struct Newcomer {
     polled_at: Time,
     logged: Logged,
     pub(crate) rejoining: Rejoining,
-    /// The members for which the worker reads rows.
-    readers: BTreeSet<NodeId>,
 }
 
 impl Newcomer {
@@ -78,7 +72,6 @@ impl Newcomer {
             polled_at: now,
             logged: Logged::default(),
             rejoining,
-            readers: BTreeSet::new(),
             ours,
         }
     }
@@ -108,11 +101,18 @@ impl Newcomer {
         decide(&self.own(), &self.statements, now)
     }
 
+    fn leads(&self) -> Leads<'_> {
+        Leads {
+            node: &self.ours,
+            files: self.rejoining.remains().map(|remains| &remains.membership),
+            joined: self.join.as_deref().unwrap_or_default(),
+        }
+    }
+
     /// The list of the cluster in which it asks for its place.
     fn home<'a>(&self, statements: &'a Statements, now: Time) -> Option<&'a Introduced> {
-        let of_files = self.rejoining.remains().map(|remains| remains.membership.cluster);
-        let joined = self.join.as_deref().unwrap_or_default();
-        home(&self.ours, of_files, joined, statements, now).filter(|_| self.rejoining.may_repair)
+        let home = self.leads().home(statements, now);
+        home.filter(|_| self.rejoining.may_repair)
     }
 
     /// Handles an input. Returns the first entry of the log if a member has let this node in.
@@ -147,30 +147,22 @@ impl Newcomer {
             Input::Message(NodeMessage::Rejoin(message)) => {
                 self.rejoining.answered(now, &message, self.ours.identity)
             }
-            Input::Message(NodeMessage::AskPieces(request)) => self.pieces_asked(*request, out),
-            Input::Mended(result) => {
-                if let Mended::Read(read) = *result {
-                    self.pieces_read(read, out);
-                }
-            }
             // The others are results of an earlier process, or concern a state or a member. A newcomer has neither.
             _ => {}
         }
         None
     }
 
-    /// Asks a member that contacts this address for its cluster, unless a node in the flags has answered with one.
+    /// Asks a member that contacts this address for its cluster, if this node may rejoin that, or would found another.
     fn called(&self, now: Time, caller: &Address, out: &mut Outbox) {
         let may_found = !matches!(
             self.standing(now),
             Standing::Join | Standing::Wait(Obstacle::Foreign(..) | Obstacle::Ahead(_))
         );
-        let contact = self.contact(now).map(|(list, _)| &list.node.address);
-        let contact = contact.and_then(|address| self.statements.last_at(address));
-        let has_stopped = |said: &Said| matches!(said.condition(), Some(Condition::Stopped(_)));
-        let is_alone = now >= self.patient_until && contact.is_none_or(has_stopped);
-        let is_its_cluster = self.rejoining.may_repair && (self.rejoining.cause().is_some() || is_alone);
-        if is_its_cluster || (may_found && !is_listed(&self.ours, caller)) {
+        let may_rejoin = self.rejoining.may_repair
+            && (self.rejoining.cause().is_some() || now >= self.patient_until)
+            && self.leads().permit(caller, &self.statements, now);
+        if may_rejoin || (may_found && !is_listed(&self.ours, caller)) {
             self.request_to_join(caller, out);
         }
     }
@@ -306,23 +298,11 @@ impl Newcomer {
             let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
             return send(to, PeerMessage::Membership(request), out);
         };
-        let account = Account {
-            cluster: remains.membership.cluster,
-            last: remains.last,
-            condition: Condition::Damaged,
-            residence: None,
-            term_start: None,
-            has_written: false,
-            first_revision: None,
-            rival: None,
-            is_claimed: false,
-            misses: Vec::new(),
-            has_leader: false,
-            decisions: Decisions::default(),
-            released: None,
-        };
-        let occasion = Occasion::AsksToJoin(introduction);
-        let statement = Box::new(Statement { occasion, account });
+        let statement = Box::new(Statement {
+            occasion: Occasion::AsksToJoin(introduction),
+            account: Account::of_damaged_files(remains.membership.cluster, remains.last),
+            has_older_form: true,
+        });
         out.send(to, NodeMessage::Statement(statement));
     }
 

@@ -140,7 +140,14 @@ impl Stranger<'_> {
 
     fn is_successor(self, own: &OwnLog<'_>) -> bool {
         let names_us = |its: &Account| its.decisions.ancestors.contains(&own.members.cluster);
-        has_any(&own.members.members, &self.list.predecessors) || self.said.account.iter().any(names_us)
+        has_any(&own.members.members, &self.list.predecessors)
+            || (self.said.account.iter().any(names_us) && !mutant("ancestors_forgotten"))
+    }
+
+    /// Returns whether it is a successor that serves, and has accepted a write.
+    fn is_heir(self, own: &OwnLog<'_>) -> bool {
+        let is_in_use = self.said.account.as_ref().is_some_and(|its| its.has_written);
+        is_in_use && !self.said.has_given_way() && self.is_successor(own)
     }
 
     /// Returns whether its list has this node, and that counts. It may be a drill to whose machine the node has come.
@@ -148,9 +155,9 @@ impl Stranger<'_> {
         let mut there = own.members.at_place(&node.name, &node.address);
         let is_coming = there.all(|member| member.identity != node.identity);
         let since = |decisions: &Decisions| decisions.places.get(&node.address).copied();
-        let is_heir = |its: &Account| its.has_written && since(&its.decisions) >= since(own.decisions);
-        let is_heir = self.account.is_some_and(is_heir) && !mutant("successor_taken_for_a_drill");
-        let is_drill = (is_coming && self.is_of_our_data(own)) || (self.is_successor(own) && !is_heir);
+        let is_owner = |its: &Account| its.has_written && since(&its.decisions) >= since(own.decisions);
+        let is_owner = self.account.is_some_and(is_owner) && !mutant("successor_taken_for_a_drill");
+        let is_drill = (is_coming && self.is_of_our_data(own)) || (self.is_successor(own) && !is_owner);
         self.list.has_place_of(node)
             && (!is_drill || mutant("drill_claims_a_member"))
             && !yields(node, own, self.said, self.list)
@@ -176,12 +183,9 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
         let shares_a_place = one.list.has_place_of(node) || is_in_place(one);
         one.rank(own) == Some(Ordering::Greater) && shares_a_place && !mutant("dismissed_cluster_serves_on")
     });
-    let is_in_use = |said: &Said| said.account.as_ref().is_some_and(|its| its.has_written);
-    let is_heir =
-        |one: &Stranger<'_>| is_in_use(one.said) && !one.said.has_given_way() && one.is_successor(own);
     let successor = strangers.iter().find(|one| {
         let is_in_place = is_in_place(one) || mutant("drill_stops_its_original");
-        is_heir(one) && is_in_place && !mutant("predecessor_serves_on")
+        one.is_heir(own) && is_in_place && !mutant("predecessor_serves_on")
     });
     let majority = claims.iter().find(|one| {
         let running = claims.iter().filter(|other| other.cluster == one.cluster);
@@ -190,7 +194,7 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
     });
     let is_weak = own.is_young || mutant("minority_stops_an_agreed_cluster");
     let (one, ground) = match (kept, successor, majority, claims.first()) {
-        (Some(one), ..) if !is_heir(one) => (one, Ground::Dismissed),
+        (Some(one), ..) if !one.is_heir(own) => (one, Ground::Dismissed),
         (Some(one), ..) | (_, Some(one), ..) => (one, Ground::Successor),
         (.., Some(one), _) if succeeds(own, one.said, one.list) => match own.has_written {
             Some(false) => (*one, Ground::Predecessor),

@@ -8,6 +8,7 @@ use raftkv_protocol::{Address, FormedIn, Introduction, Member, NodeId, Presence}
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, Index, Time};
 
+use super::super::TELL_INTERVAL;
 use super::super::census::{Adviser, Census};
 use super::super::decision::Own;
 use super::super::rivals::{Ground, OwnLog, is_majority};
@@ -55,9 +56,12 @@ impl Core {
 }
 
 impl Peers {
-    /// Sends the announcement of this node.
-    pub(super) fn announce(&self, core: &Core, to: &Address, out: &mut Outbox) {
-        self.state(core, to, Occasion::Announces(core.presence()), out);
+    /// Sends the announcement of this node. Newer members get the first ones alone, so that they can stop a former machine
+    /// before a leader of an older release takes it for a move (R108).
+    pub(super) fn announce(&self, core: &Core, now: Time, to: &Address, out: &mut Outbox) {
+        let is_tried =
+            now.since(core.started_at) >= TELL_INTERVAL || mutant("older_leader_hears_a_start_first");
+        self.state(core, to, Occasion::Announces(core.presence()), is_tried, out);
     }
 
     /// Sends an introduction of this node. A restored node adds its origin and its progress.
@@ -76,16 +80,17 @@ impl Peers {
             restore: self.restore_report(core, now).filter(|_| may_be_joined),
             predecessors: core.predecessors(),
         };
-        self.state(core, to, occasion, out);
+        self.state(core, to, occasion, true, out);
     }
 
-    fn state(&self, core: &Core, to: &Address, occasion: Occasion, out: &mut Outbox) {
+    fn state(&self, core: &Core, to: &Address, occasion: Occasion, is_for_all: bool, out: &mut Outbox) {
         let pair = |id: raft::EntryId| (id.term.0, id.index.get());
         // Members pass on only what they hear themselves, so a verdict cannot outlive its evidence by going in a circle.
         let rival = self.member.rival.as_ref();
         let rival = rival.filter(|rival| rival.ground != Ground::Fellow);
+        let (members, roster) = (core.members.current(), core.members.roster());
         let account = Account {
-            cluster: core.members.current().cluster,
+            cluster: members.cluster,
             last: pair(core.raft.last()),
             condition: match &core.presences.part {
                 Part::Stopped(stop) => Condition::Stopped(stop.cause),
@@ -100,10 +105,15 @@ impl Peers {
             is_claimed: rival.is_some_and(|rival| rival.is_claimed),
             misses: self.member.misses.clone(),
             has_leader: core.raft.leader().is_some() && core.mode().votes,
-            decisions: core.members.roster().decisions.clone(),
+            decisions: roster.decisions.clone(),
+            addresses: roster.addresses(core.first_members(), members),
             released: core.presences.released,
         };
-        let statement = Box::new(Statement { occasion, account });
+        let statement = Box::new(Statement {
+            occasion,
+            has_older_form: is_for_all && account.condition != Condition::Stopped(StopCause::Outdated),
+            account,
+        });
         out.send(to, NodeMessage::Statement(statement));
     }
 

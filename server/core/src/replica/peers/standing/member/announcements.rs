@@ -69,12 +69,12 @@ impl Peers {
         };
         if let Some(to) = other_process.filter(|to| **to != ours.address) {
             // If this node is a copy, its original answers there.
-            self.announce(core, to, out);
+            self.announce(core, now, to, out);
         }
         self.report_urls(core, out);
         // Members that moved at the same time as this node may be at the addresses in the flags.
         for to in &self.member.unlisted_peers {
-            self.announce(core, to, out);
+            self.announce(core, now, to, out);
         }
         let room = self.room_report(core);
         others.extend(core.presences.learned_addresses.keys());
@@ -82,7 +82,7 @@ impl Peers {
             // A member whose known address is this node's own may be at the stored one, which was called above.
             let to = core.address_of(raft::NodeId(other.0));
             if let Some(to) = to.filter(|to| **to != ours.address) {
-                self.announce(core, to, out);
+                self.announce(core, now, to, out);
                 send(to, PeerMessage::Membership(room.clone()), out);
             }
         }

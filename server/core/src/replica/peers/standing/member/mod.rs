@@ -237,7 +237,7 @@ impl Peers {
                 && *to != ours.address
             {
                 has_called = true;
-                self.announce(core, to, out);
+                self.announce(core, now, to, out);
             }
         }
         has_called

@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 use raftkv_protocol::internal::Restore;
 use raftkv_protocol::{Address, AuthCommand, CheckedCommand, Command, NodeName, Revision, decode_command};
 use raftkv_raft::simulation::planted;
-use raftkv_raft::{Entry, EntryKind, Time};
+use raftkv_raft::{Entry, EntryKind, Term, Time};
 
 use super::super::PATIENCE;
 use super::super::decision::{LISTENING, Obstacle, Peer, Stance, enumerate, is_listed};
@@ -66,6 +66,8 @@ pub(crate) struct Restoring {
     expiries: (Revision, Revision),
     /// Whether a client has changed users or leases, which takes no revision.
     has_other_write: bool,
+    /// The term of the last write of a client that this process has applied.
+    pub(super) write_term: Term,
     stage: Onset,
     /// The nodes that it knows of; empty unless this node is the only voter that its restored cluster ever had.
     pub(super) peers: Vec<Peer>,
@@ -84,6 +86,7 @@ impl Restoring {
             origin: None,
             expiries: (Revision(0), Revision(0)),
             has_other_write: false,
+            write_term: Term(0),
             stage: Onset::Begun,
             peers: Vec::new(),
             copies: BTreeSet::new(),
@@ -178,13 +181,16 @@ impl Restoring {
         // The renewal of the login key after a restore is not a write of a client.
         let renews_key =
             |command| matches!(command, Command::Auth(auth) if matches!(*auth, AuthCommand::RenewKey(_)));
-        self.has_other_write |= after.leases > before.leases
+        let is_other_write = after.leases > before.leases
             || (after.auth_revision > before.auth_revision
                 && !decode_command(&entry.payload).is_ok_and(renews_key));
+        self.has_other_write |= is_other_write;
         let (before, after) = (before.revision, after.revision);
         if before != after && (entry.kind != EntryKind::Command || entry.payload == *TICK.encoded()) {
             let continues = self.expiries.1 == before;
             self.expiries = (if continues { self.expiries.0 } else { before }, after);
+        } else if before != after || is_other_write {
+            self.write_term = entry.id.term;
         }
     }
 

@@ -23,7 +23,7 @@ impl Newcomer {
     }
 
     /// The running member that has answered last.
-    pub(super) fn contact(&self, now: Time) -> Option<(&Introduced, &FormedIn)> {
+    fn contact(&self, now: Time) -> Option<(&Introduced, &FormedIn)> {
         let last = self.statements.last_list();
         last.filter(|(list, _)| now.since(list.at) < ALIVE)
     }

@@ -42,7 +42,7 @@ pub(in crate::replica) struct Rejoining {
 }
 
 impl Rejoining {
-    pub(super) fn remains(&self) -> Option<&RemainingFiles> {
+    pub(in crate::replica) fn remains(&self) -> Option<&RemainingFiles> {
         self.loss.as_ref()?.remains.as_ref()
     }
 
