@@ -39,8 +39,8 @@ pub(super) async fn carry(mut inbound: TcpStream, destination: Destination, rule
     let process = Arc::new(OnceLock::new());
     if let Some(peer) = inbound.peer_addr().ok().filter(|_| first.starts_with(&[22, 3])) {
         // On a busy machine the search takes longer than a node waits for its handshake.
-        let process = Arc::clone(&process);
-        tokio::task::spawn_blocking(move || process.set(owner_of(peer.port())));
+        let (process, now) = (Arc::clone(&process), std::time::Instant::now());
+        tokio::task::spawn_blocking(move || process.set(owner_of(peer.port(), now)));
     }
     let way = Way {
         speaker,

@@ -1,7 +1,10 @@
 //! Sender of a connection, determined from its first frame.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
 use bytes::BytesMut;
 use raftkv_protocol::{FrameDecoder, HANDSHAKE_BYTES, NodeId, decode_hello};
@@ -41,27 +44,32 @@ fn etcd_member(request: &str) -> Speaker {
     member.map_or(Speaker::Other, |member| Speaker::Node(NodeId(member)))
 }
 
-/// The process that has the socket with this local port.
-pub(super) fn owner_of(port: u16) -> Option<u32> {
-    let (sockets, ending) = (fs::read_to_string("/proc/net/tcp").ok()?, format!(":{port:04X}"));
-    let rows = sockets
-        .lines()
-        .map(|line| Vec::from_iter(line.split_whitespace()));
-    let links = Vec::from_iter(
-        rows.filter(|row| row[1].ends_with(&ending))
-            .map(|row| PathBuf::from(format!("socket:[{}]", row[9]))),
-    );
-    let has_it = |process: &u32| {
-        let files = fs::read_dir(format!("/proc/{process}/fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        files
-            .flat_map(|file| fs::read_link(file.path()))
-            .any(|link| links.contains(&link))
-    };
+/// The process that had the socket with this local port at that time.
+///
+/// One search serves all connections that wait. A search for each would take the processors from the nodes, whose handshakes
+/// would then time out, and cause further connections.
+pub(super) fn owner_of(port: u16, at: Instant) -> Option<u32> {
+    static LAST: Mutex<Option<(Instant, BTreeMap<u16, u32>)>> = Mutex::new(None);
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    last.take_if(|(begun, _)| *begun < at);
+    let (_, owners) = last.get_or_insert_with(|| (Instant::now(), owners().unwrap_or_default()));
+    owners.get(&port).copied()
+}
+
+/// The process of each local port.
+fn owners() -> Option<BTreeMap<u16, u32>> {
+    let sockets = fs::read_to_string("/proc/net/tcp").ok()?;
+    let ports = BTreeMap::from_iter(sockets.lines().filter_map(|line| {
+        let row = Vec::from_iter(line.split_whitespace());
+        let port = u16::from_str_radix(row.get(1)?.split_once(':')?.1, 16).ok()?;
+        Some((PathBuf::from(format!("socket:[{}]", row.get(9)?)), port))
+    }));
     let processes = fs::read_dir("/proc").ok()?.flatten();
-    processes
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-        .find(has_it)
+    let mut owners = BTreeMap::new();
+    for process in processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok()) {
+        let files = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten();
+        let links = files.flatten().flat_map(|file| fs::read_link(file.path()));
+        owners.extend(links.filter_map(|link| Some((*ports.get(&link)?, process))));
+    }
+    Some(owners)
 }
