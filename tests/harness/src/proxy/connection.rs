@@ -37,10 +37,10 @@ pub(super) async fn carry(mut inbound: TcpStream, destination: Destination, rule
         return;
     };
     let process = Arc::new(OnceLock::new());
-    if let Some(peer) = inbound.peer_addr().ok().filter(|_| first.starts_with(&[22, 3])) {
+    if let (Ok(peer), Ok(own), [22, 3, ..]) = (inbound.peer_addr(), inbound.local_addr(), &first[..]) {
         // On a busy machine the search takes longer than a node waits for its handshake.
         let (process, now) = (Arc::clone(&process), std::time::Instant::now());
-        tokio::task::spawn_blocking(move || process.set(owner_of(peer.port(), now)));
+        tokio::task::spawn_blocking(move || process.set(owner_of((peer.port(), own.port()), now)));
     }
     let way = Way {
         speaker,

@@ -44,25 +44,34 @@ fn etcd_member(request: &str) -> Speaker {
     member.map_or(Speaker::Other, |member| Speaker::Node(NodeId(member)))
 }
 
-/// The process that had the socket with this local port at that time.
+/// The local and the remote port of a socket. Connections to different proxies can share the first.
+type Ports = (u16, u16);
+
+/// The process that had a socket at that time. The kernel's list can omit a row while it changes, so a miss is repeated.
 ///
 /// One search serves all connections that wait. A search for each would take the processors from the nodes, whose handshakes
 /// would then time out, and cause further connections.
-pub(super) fn owner_of(port: u16, at: Instant) -> Option<u32> {
-    static LAST: Mutex<Option<(Instant, BTreeMap<u16, u32>)>> = Mutex::new(None);
-    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-    last.take_if(|(begun, _)| *begun < at);
-    let (_, owners) = last.get_or_insert_with(|| (Instant::now(), owners().unwrap_or_default()));
-    owners.get(&port).copied()
+pub(super) fn owner_of(socket: Ports, mut at: Instant) -> Option<u32> {
+    static LAST: Mutex<Option<(Instant, BTreeMap<Ports, u32>)>> = Mutex::new(None);
+    (0..3).find_map(|_| {
+        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+        last.take_if(|(begun, _)| *begun < at);
+        let (_, owners) = last.get_or_insert_with(|| (Instant::now(), owners().unwrap_or_default()));
+        at = Instant::now();
+        owners.get(&socket).copied()
+    })
 }
 
-/// The process of each local port.
-fn owners() -> Option<BTreeMap<u16, u32>> {
+/// The process of each socket.
+fn owners() -> Option<BTreeMap<Ports, u32>> {
     let sockets = fs::read_to_string("/proc/net/tcp").ok()?;
     let ports = BTreeMap::from_iter(sockets.lines().filter_map(|line| {
         let row = Vec::from_iter(line.split_whitespace());
-        let port = u16::from_str_radix(row.get(1)?.split_once(':')?.1, 16).ok()?;
-        Some((PathBuf::from(format!("socket:[{}]", row.get(9)?)), port))
+        let port = |column: usize| u16::from_str_radix(row.get(column)?.split_once(':')?.1, 16).ok();
+        Some((
+            PathBuf::from(format!("socket:[{}]", row.get(9)?)),
+            (port(1)?, port(2)?),
+        ))
     }));
     let processes = fs::read_dir("/proc").ok()?.flatten();
     let mut owners = BTreeMap::new();
