@@ -80,6 +80,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a damaged node gives up the files of its cluster for a place in the predecessor (R110)",
     ),
     (
+        "new_member_acts_on_a_former_list",
+        "a new member stops, or stops another cluster, because of a founder that has left (R110)",
+    ),
+    (
+        "former_place_defended",
+        "a member that has missed a move stops because of a drill on the former machine (R110)",
+    ),
+    (
         "ancestors_forgotten",
         "a cluster serves beside its successor, because it has replaced all members of the backup (R110)",
     ),

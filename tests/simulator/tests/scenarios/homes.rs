@@ -39,6 +39,8 @@ fn r110_an_empty_node_waits_for_the_cluster_of_its_flags() {
             members.any(|member| member.identity == cluster.node(0).identity())
         };
         assert!(first(&cluster, 1) == former && !has_it(&cluster, 1), "{way}");
+        let names_a_caller = problem(&cluster, 0).contains("use --join 127.0.0.1:7002");
+        assert_eq!(names_a_caller, way == "join");
         (3..5).for_each(|machine| cluster.start(machine));
         cluster.run_until("its own cluster admits it", |cluster| has_it(cluster, 3));
     }

@@ -13,6 +13,7 @@ mod consistency;
 mod divergence;
 mod flushes;
 mod forced;
+mod former_places;
 mod founding;
 mod histories;
 mod homes;

@@ -8,7 +8,7 @@ use raftkv_simulator::simulation::DirectoryCopy;
 use super::cluster::{Cluster, Moves, address, command, name, put_with_ttl};
 use super::standing::{WHILE, has, is_ready, list, move_node3, problem, site_with, wait_for, write};
 
-fn site(size: usize, spares: usize, seed: u64) -> Cluster {
+pub(super) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
     site_with(size, spares, seed, true)
 }
 

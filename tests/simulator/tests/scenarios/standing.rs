@@ -217,8 +217,11 @@ fn r108_a_leader_of_an_older_release_moves_no_member_back() {
     cluster.set_old_builds(&[0]);
     (0..3).for_each(|machine| cluster.start(machine));
     wait_for(&mut cluster, 0..3);
-    move_node3(&mut cluster, &[0, 1, 3]);
     cluster.call(0, transfer(Some(name(1)))).outcome.unwrap();
+    let begun = cluster.now;
+    move_node3(&mut cluster, &[0, 1, 3]);
+    // A true move is stored at once; the step ends with a pause of 2 s.
+    assert!(cluster.now.since(begun) < Duration::from_secs(3));
     cluster.kill(3);
     cluster.run_for(WHILE);
     cluster.start(2);

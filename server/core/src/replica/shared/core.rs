@@ -166,12 +166,28 @@ impl Core {
             && current.removed.is_empty()
     }
 
-    /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly.
+    pub(crate) fn is_member(&self, identity: NodeId) -> bool {
+        self.members.current().member(raft::NodeId(identity.0)).is_some()
+    }
+
+    /// Returns whether an identity has been neither admitted nor removed. Each is admitted only once (R63).
+    pub(crate) fn is_new(&self, identity: NodeId) -> bool {
+        !self.is_member(identity) && !self.members.current().was_removed(identity)
+    }
+
+    /// Returns whether the log ends before the admission of this node. Its configuration is then one of the past.
+    pub(crate) fn lacks_own_admission(&self) -> bool {
+        self.is_new(self.config.introduction.identity) && !mutant("new_member_acts_on_a_former_list")
+    }
+
+    /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly. The members of an
+    /// admission are among the last, and replace those of a log that ends earlier.
     pub(crate) fn address_of(&self, node: raft::NodeId) -> Option<&Address> {
         let identity = NodeId(node.0);
+        let is_current = |_: &&Address| self.admitted_as.is_none() || !self.lacks_own_admission();
         let itself = self.presences.address(identity);
         itself
-            .or_else(|| self.members.address(node))
+            .or_else(|| self.members.address(node).filter(is_current))
             .or_else(|| self.presences.learned_addresses.get(&identity))
     }
 

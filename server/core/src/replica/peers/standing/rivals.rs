@@ -10,7 +10,7 @@
 
 use std::cmp::Ordering;
 
-use raftkv_protocol::internal::{Account, Decisions};
+use raftkv_protocol::internal::{Account, Condition, Decisions};
 use raftkv_protocol::{Address, ClusterId, Introduction, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
@@ -28,6 +28,8 @@ pub(super) struct OwnLog<'a> {
     pub(super) members: &'a Membership,
     /// Term and index of the entry with these members.
     pub(super) members_entry: (u64, u64),
+    /// Whether it leads, or has run long enough to hear of a later such entry.
+    pub(super) has_listened: bool,
     /// The members of the cluster that it has succeeded.
     pub(super) predecessors: Vec<NodeId>,
     /// Whether it has accepted a write since then; `None`: this node cannot tell yet.
@@ -115,14 +117,10 @@ impl Stranger<'_> {
         if by_release.is_ne() && !mutant("release_forgotten") {
             return Some(by_release);
         }
-        let times = self
-            .list
-            .members()
-            .iter()
-            .filter_map(|Member { name, address, .. }| {
-                own.members.at_place(name, address).next()?;
-                its.decisions.places.get(address).zip(ours.places.get(address))
-            });
+        let members = self.list.members().iter();
+        let shared = members.filter(|one| has_place(&own.members.members, &one.name, &one.address));
+        let times_of = |at| its.decisions.places.get(at).zip(ours.places.get(at));
+        let times = shared.filter_map(|one| times_of(&one.address));
         let (their_time, our_time) = times.max_by_key(|(one, other)| *one.max(other))?;
         let is_related = self.is_of_our_data(own) || succeeds(own, self.said, self.list);
         let counts = match their_time > our_time {
@@ -178,7 +176,15 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
     });
     let strangers = Vec::from_iter(strangers.filter(|one| one.rank(own) != Some(Ordering::Less)));
     let claims = Vec::from_iter(strangers.iter().filter(|one| one.claims(node, own)));
-    let is_in_place = |one: &Stranger<'_>| has_place(&own.members.members, &one.said.name, one.address);
+    // A node that has missed a configuration would defend addresses that its cluster has left.
+    let is_behind = table.fresh(now).any(|(_, said)| {
+        let is_fellow =
+            said.cluster == Some(own.members.cluster) && said.condition() == Some(Condition::Votes);
+        is_fellow && said.residence().is_some_and(|at| at.entry > own.members_entry)
+    });
+    let is_current = (own.has_listened && !is_behind) || mutant("former_place_defended");
+    let is_in_place =
+        |one: &Stranger<'_>| is_current && has_place(&own.members.members, &one.said.name, one.address);
     let kept = strangers.iter().find(|one| {
         let shares_a_place = one.list.has_place_of(node) || is_in_place(one);
         one.rank(own) == Some(Ordering::Greater) && shares_a_place && !mutant("dismissed_cluster_serves_on")

@@ -8,7 +8,7 @@ use raftkv_protocol::{Address, FormedIn, Introduction, Member, NodeId, Presence}
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, Index, Time};
 
-use super::super::TELL_INTERVAL;
+use super::super::PATIENCE;
 use super::super::census::{Adviser, Census};
 use super::super::decision::Own;
 use super::super::rivals::{Ground, OwnLog, is_majority};
@@ -56,11 +56,10 @@ impl Core {
 }
 
 impl Peers {
-    /// Sends the announcement of this node. Newer members get the first ones alone, so that they can stop a former machine
-    /// before a leader of an older release takes it for a move (R108).
+    /// Sends the announcement of this node. Newer members get the first ones alone, until one answers. So they stop a former
+    /// machine before a leader of an older release takes it for a move (R108).
     pub(super) fn announce(&self, core: &Core, now: Time, to: &Address, out: &mut Outbox) {
-        let is_tried =
-            now.since(core.started_at) >= TELL_INTERVAL || mutant("older_leader_hears_a_start_first");
+        let is_tried = now >= self.member.on_trial_until || mutant("older_leader_hears_a_start_first");
         self.state(core, to, Occasion::Announces(core.presence()), is_tried, out);
     }
 
@@ -161,6 +160,8 @@ impl Peers {
                 has_begun: is_stopped || !restoring.is_unused(),
                 members: core.members.current(),
                 members_entry: core.members.entry_as_of(core.raft.last().index),
+                has_listened: core.raft.leader() == Some(core.raft.id())
+                    || now.since(core.started_at) >= PATIENCE,
                 predecessors: core.predecessors(),
                 has_written: match self.has_written(core) {
                     true => Some(true),

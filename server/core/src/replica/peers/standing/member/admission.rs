@@ -23,15 +23,6 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 
 impl Core {
-    fn is_member(&self, identity: NodeId) -> bool {
-        self.members.current().member(raft::NodeId(identity.0)).is_some()
-    }
-
-    /// Returns whether an identity has been neither admitted nor removed. Each is admitted only once (R63).
-    pub(super) fn is_new(&self, identity: NodeId) -> bool {
-        !self.is_member(identity) && !self.members.current().was_removed(identity)
-    }
-
     /// Notifies a node that its identity was removed, which applies to every incarnation.
     pub(crate) fn tell_removed(&self, identity: NodeId, at: &Address, out: &mut Outbox) {
         self.tell_status((identity, 0), MembershipStatus::Removed, at, out);

@@ -77,7 +77,8 @@ impl Peers {
             self.announce(core, now, to, out);
         }
         let room = self.room_report(core);
-        others.extend(core.presences.learned_addresses.keys());
+        let learned = core.presences.learned_addresses.keys();
+        others.extend(learned.filter(|other| core.is_new(**other)));
         for other in others.into_iter().filter(|other| *other != ours.identity) {
             // A member whose known address is this node's own may be at the stored one, which was called above.
             let to = core.address_of(raft::NodeId(other.0));
@@ -349,6 +350,9 @@ impl Peers {
             && reply.cluster == core.members.current().cluster;
         if !is_ours {
             return mark("verdict on another node or life ignored");
+        }
+        if reply.membership_status == MembershipStatus::Welcome {
+            self.member.on_trial_until = now;
         }
         let next = match (&reply.membership_status, &core.presences.part) {
             (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),

@@ -47,6 +47,8 @@ pub(crate) struct Insider {
     /// The addresses that the flags name, and the stored members do not.
     unlisted_peers: Vec<Address>,
     next_introduction: Time,
+    /// The time until which nodes of older releases get no announcement.
+    on_trial_until: Time,
     /// The next call to the silent members; `None`: there is none.
     next_call: Option<Time>,
     next_admission: Time,
@@ -80,6 +82,7 @@ impl Insider {
                 false => now,
             },
             unlisted_peers,
+            on_trial_until: now.after(TELL_INTERVAL),
             next_call: None,
             next_admission: Time(0),
             misses: Vec::new(),
@@ -114,7 +117,7 @@ impl Peers {
             || ((is_free || has_given_way)
                 && is_contested(core.members.current().cluster, &self.statements, now));
         self.member.rival = None;
-        if !is_open || self.member.restoring.is_superseded() {
+        if !is_open || self.member.restoring.is_superseded() || core.lacks_own_admission() {
             return;
         }
         match decide(&self.own(core, now), &self.statements, now) {
@@ -189,7 +192,7 @@ impl Peers {
 
     /// Sends the member list to a node of another cluster, which answers with its own. Then each side can decide.
     fn exchange_lists(&mut self, core: &Core, now: Time, with: &Address, out: &mut Outbox) {
-        if self.statements.take_turn(now, with, ASK_INTERVAL) {
+        if !core.lacks_own_admission() && self.statements.take_turn(now, with, ASK_INTERVAL) {
             self.introduce(core, now, with, out);
         }
     }

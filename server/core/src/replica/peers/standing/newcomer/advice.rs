@@ -163,7 +163,10 @@ impl Newcomer {
             (_, Some(warning), ..) => warning,
             (_, _, Some((cluster, command)), _) => format!("waiting for admission to cluster {cluster}; run: {command}"),
             (.., Some(at)) if self.rejoining.loss.is_none() => {
-                format!("waiting for an answer from {at} (--join); is a server of the cluster running there?")
+                let caller = self.statements.fresh(now).find(|(_, said)| said.cluster.is_some());
+                let other = caller.map(|(address, _)| format!(" If {address} is of the right cluster, use --join {address}"));
+                let other = other.unwrap_or_default();
+                format!("waiting for an answer from {at} (--join); is a server of the cluster running there?{other}")
             }
             _ if now < self.patient_until => "waiting for an answer of the other members".to_owned(),
             _ => "no member has answered. Start the other nodes; if they are lost too, stop this node and use `server \
