@@ -63,6 +63,8 @@ pub struct Account {
     pub misses: Vec<NodeId>,
     /// Whether it votes and knows a leader, so that it speaks for a majority.
     pub has_leader: bool,
+    /// Whether it leads, or has run long enough to hear of a later configuration, and was not removed.
+    pub has_listened: bool,
     /// The records in its last configuration.
     pub decisions: Decisions,
     /// The addresses at which its cluster has or had a member.
@@ -86,7 +88,7 @@ pub struct Release {
 pub struct Decisions {
     /// The time at which the cluster got each address, by a move or a new member. The founders have none.
     pub places: BTreeMap<Address, u64>,
-    /// The clusters against which an operator has kept this one, with the time at which it had given way.
+    /// The clusters against which an operator has kept this one, with the time of that record.
     pub dismissed: BTreeMap<ClusterId, u64>,
     /// The clusters from which it was recovered or restored, the latest first.
     pub ancestors: Vec<ClusterId>,
@@ -163,6 +165,7 @@ impl Account {
             is_claimed: false,
             misses: Vec::new(),
             has_leader: false,
+            has_listened: false,
             decisions: Decisions::default(),
             addresses: BTreeSet::new(),
             released: None,

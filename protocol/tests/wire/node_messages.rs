@@ -208,6 +208,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         is_claimed: true,
         misses: vec![NodeId(7)],
         has_leader: false,
+        has_listened: true,
         decisions: Decisions {
             places: [("c".into(), 4)].into(),
             dismissed: [(ClusterId(6), 8)].into(),
@@ -229,7 +230,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     let encoded = sent(&message, KNOWN_FEATURES);
     assert_eq!(encoded[2], 11);
     assert!(
-        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\0\x01\x01c\x04\x01\x06\x08\x01\x03\x01\x01d\x01\x06\x09\0"),
+        encoded.ends_with(b"\x05\x02\x03\x03\x01\x01\x02\x01\x01b\0\x01\0\0\x01\x01\x07\0\x01\x01\x01c\x04\x01\x06\x08\x01\x03\x01\x01d\x01\x06\x09\0"),
         "{encoded:?}"
     );
     assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));

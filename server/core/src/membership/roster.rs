@@ -40,9 +40,9 @@ pub struct Roster {
     pub(crate) preference: Preference,
     #[serde(skip)]
     pub(crate) decisions: Decisions,
-    /// The addresses at which the cluster had a member, and has none now, the latest first.
+    /// The addresses that no member has any more, each with the last one there, the latest first.
     #[serde(skip)]
-    left: Vec<Address>,
+    left: Vec<(NodeId, Address)>,
 }
 
 /// The members that should lead. A name outlasts the identities of its node.
@@ -128,8 +128,8 @@ impl Roster {
         self.replacements.iter().filter(counts).count()
     }
 
-    /// Records that an operator has kept this cluster, which had given way to `rival` at that time.
-    pub(crate) fn dismiss(&mut self, rival: ClusterId, stopped_us: u64) {
+    /// Records that an operator has kept this cluster, which had given way to `rival` before that time.
+    pub(crate) fn dismiss(&mut self, rival: ClusterId, at_us: u64) {
         let dismissed = &mut self.decisions.dismissed;
         dismissed.remove(&rival);
         if dismissed.len() >= MOST_CLUSTERS
@@ -137,7 +137,7 @@ impl Roster {
         {
             dismissed.remove(&oldest);
         }
-        dismissed.insert(rival, stopped_us);
+        dismissed.insert(rival, at_us);
     }
 
     /// The roster of a cluster that is recovered or restored from `former`. A dismissed cluster stays dismissed, and the only place is new.
@@ -159,10 +159,13 @@ impl Roster {
     /// Records the addresses that `after` leaves, and the time of each place that is new in it. A node that replaces a member
     /// at its address inherits the time.
     pub(crate) fn date_places(&mut self, before: &Membership, after: &Membership, now_us: u64) {
-        let known = before.members.iter().map(|member| &member.address);
-        let is_left = |address: &&Address| after.members.iter().all(|member| member.address != **address);
-        let left = known.chain(&self.left).filter(is_left);
-        self.left = left.take(MOST_LEFT).cloned().collect();
+        let known = before
+            .members
+            .iter()
+            .map(|one| (one.identity, one.address.clone()));
+        let is_left = |(_, address): &(_, Address)| after.members.iter().all(|one| one.address != *address);
+        let left = known.chain(self.left.drain(..)).filter(is_left);
+        self.left = left.take(MOST_LEFT).collect();
         let former = std::mem::take(&mut self.decisions.places);
         for Member { name, address, .. } in &after.members {
             let since_us = match before.at_place(name, address).next() {
@@ -177,7 +180,7 @@ impl Roster {
     /// The addresses at which the cluster has or had a member. Releases up to 0.5 store no former ones, but the `first` members
     /// show those of the founders. A restored cluster has never had that of its first entry, which is from the backup.
     pub(crate) fn addresses(&self, first: Option<Membership>, current: &Membership) -> BTreeSet<Address> {
-        let mut addresses = BTreeSet::from_iter(self.left.iter().cloned());
+        let mut addresses = BTreeSet::from_iter(self.left.iter().map(|(_, address)| address.clone()));
         if let Some(first) = first {
             let founders = first.members.into_iter().map(|founder| founder.address);
             match first.removed.is_empty() {
@@ -187,6 +190,15 @@ impl Roster {
         }
         addresses.extend(current.everyone().map(|member| member.address.clone()));
         addresses
+    }
+
+    /// Returns whether a member that is elsewhere now is known to have been at this address.
+    pub(crate) fn has_been_at(&self, first: Option<Membership>, member: NodeId, address: &Address) -> bool {
+        let founders = first.into_iter().flat_map(|first| first.members);
+        let mut known = founders
+            .map(|one| (one.identity, one.address))
+            .chain(self.left.iter().cloned());
+        known.any(|(identity, at)| identity == member && at == *address)
     }
 
     /// The last node that has recently taken the place of a member.
@@ -383,9 +395,9 @@ mod tests {
         let bytes = roster.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08\0");
         assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));
-        roster.left.push("b".into());
+        roster.left.push((NodeId(2), "b".into()));
         let longer = roster.encode_after(Vec::new()).unwrap();
-        assert_eq!(longer, [&bytes[..], b"\x01\x01b"].concat());
+        assert_eq!(longer, [&bytes[..], b"\x01\x02\x01b"].concat());
         assert_eq!(Roster::decode(&longer).as_ref(), Ok(&roster));
 
         (7..=22).for_each(|rival| roster.dismiss(ClusterId(rival), 100 - rival));
@@ -410,7 +422,7 @@ mod tests {
             }
             let places = roster.decisions.places.iter();
             let places = places.map(|(address, since_us)| format!("{address}{since_us}"));
-            let left = roster.left.iter().map(|address| format!("-{address}"));
+            let left = roster.left.iter().map(|(_, address)| format!("-{address}"));
             Vec::from_iter(places.chain(left)).join(" ")
         };
         let (a, b, c) = ((1, "n1", "a"), (2, "n2", "b"), (3, "n3", "c"));

@@ -88,6 +88,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a member that has missed a move stops because of a drill on the former machine (R110)",
     ),
     (
+        "former_machine_of_an_older_release_welcomed",
+        "a former machine of an older release gets the place of its moved member (R108)",
+    ),
+    (
+        "release_outlasts_a_move",
+        "a drill that was once released stops a cluster that moves to its machine later (R110)",
+    ),
+    (
+        "removed_machine_stops_a_young_cluster",
+        "a removed machine stops an unrelated cluster before it has learned of its removal (R102)",
+    ),
+    (
         "ancestors_forgotten",
         "a cluster serves beside its successor, because it has replaced all members of the backup (R110)",
     ),

@@ -1,11 +1,11 @@
-//! Another cluster uses a machine that a cluster has left, and one of its nodes does not know of that change yet.
+//! A machine that a cluster has left runs again, with its former directory or with another cluster.
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, Moves, name};
-use super::members::{add, joiner, remove};
-use super::rivals::{has_stopped, site};
-use super::standing::{WHILE, has, is_ready, list, move_node3, wait_for, write};
+use super::cluster::{Cluster, Moves, address, config, name};
+use super::members::{add, joiner, remove, transfer};
+use super::rivals::{give_names, has_stopped, site};
+use super::standing::{WHILE, has, is_ready, list, move_node3, problem, wait_for, write};
 
 /// Runs a restore of the cluster, or an unrelated one, alone on the third machine.
 fn reuse_the_third_machine(cluster: &mut Cluster, is_drill: bool) {
@@ -64,4 +64,117 @@ fn r110_a_member_that_has_missed_a_move_catches_up_beside_a_drill() {
     cluster.start(1);
     cluster.run_for(WHILE);
     assert!((0..4).all(|machine| is_ready(&cluster, machine)));
+}
+
+/// Moves a node, and runs until the first machine has stored its address.
+fn move_node(cluster: &mut Cluster, from: usize, to: usize) {
+    cluster.kill(from);
+    cluster.copy_directory(from, to);
+    list(cluster, to, &[]);
+    cluster.start(to);
+    cluster.run_until("the move is stored", |cluster| {
+        let members = cluster.remains(0).membership.members;
+        members.iter().any(|member| member.address == address(to + 1))
+    });
+}
+
+/// Three nodes and three spare machines, of which `old` run an older release.
+fn mixed(old: &[usize], seed: u64) -> Cluster {
+    let mut cluster = Cluster::new((1..=6).map(|number| config(number, &[1, 2, 3])).collect(), seed);
+    cluster.set_old_builds(old);
+    (0..3).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 0..3);
+    cluster.call(0, transfer(Some(name(1)))).outcome.unwrap();
+    cluster
+}
+
+#[test]
+fn r108_a_leader_of_an_older_release_moves_no_member_back() {
+    let mut cluster = mixed(&[0], 43);
+    for (from, to) in [(2, 3), (3, 4)] {
+        let begun = cluster.now;
+        move_node(&mut cluster, from, to);
+        assert!(
+            cluster.now.since(begun) < Duration::from_secs(1),
+            "a true move is stored at once"
+        );
+        cluster.run_for(WHILE);
+    }
+    cluster.kill(4);
+    cluster.run_for(WHILE);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(problem(&cluster, 3).contains("node3 has moved to 127.0.0.1:7005"));
+    cluster.start(4);
+    cluster.run_for(WHILE);
+    write(&mut cluster, 4, "moved");
+}
+
+#[test]
+fn r108_a_former_machine_of_an_older_release_gets_no_place_and_no_vote() {
+    // Version 1 knows only the addresses of the founders, and version 5 needs to know none.
+    for (old, former) in [(&[2][..], 2), (&[], 3)] {
+        let mut cluster = mixed(old, 46);
+        for (from, to) in [(2, 3), (3, 4)] {
+            move_node(&mut cluster, from, to);
+            cluster.run_for(WHILE);
+        }
+        cluster.kill(1);
+        write(&mut cluster, 0, "late");
+        [0, 4].into_iter().for_each(|machine| cluster.kill(machine));
+        cluster.set_old_builds(&[former]);
+        [1, former].into_iter().for_each(|machine| cluster.start(machine));
+        cluster.run_for(WHILE);
+        assert_eq!(cluster.leader(), None);
+        cluster.start(4);
+        wait_for(&mut cluster, [1, 4]);
+        assert!(has(&mut cluster, 1, "late"));
+    }
+}
+
+#[test]
+fn r110_a_move_is_a_later_decision_than_the_release_of_a_drill() {
+    let mut cluster = site(3, 4, 47);
+    let backup = cluster.remains(0).membership;
+    give_names(&mut cluster, [4, 5, 3]);
+    cluster.restore_from(4, Some(1), &backup);
+    (3..6).for_each(|machine| cluster.start(machine));
+    wait_for(&mut cluster, 3..6);
+    write(&mut cluster, 4, "drill");
+    cluster.run_for(WHILE);
+    // Production takes a machine of the drill, which stops, and leaves it again.
+    cluster.kill(3);
+    let drill = cluster.files(3);
+    for (from, to) in [(2, 3), (3, 6)] {
+        move_node(&mut cluster, from, to);
+        cluster.run_for(WHILE);
+    }
+    assert!(has_stopped(&cluster, 4) && has_stopped(&cluster, 5));
+    cluster.put_files(3, drill);
+    (4..6).for_each(|machine| cluster.release(machine));
+    give_names(&mut cluster, [4, 5, 3]);
+    (3..6).for_each(|machine| cluster.start(machine));
+    cluster.run_for(WHILE * 2);
+    assert!(has(&mut cluster, 4, "drill"));
+
+    cluster.kill(5);
+    move_node(&mut cluster, 1, 5);
+    cluster.run_for(WHILE);
+    assert!([0, 5, 6].into_iter().all(|machine| is_ready(&cluster, machine)));
+    assert!(has_stopped(&cluster, 3) && has_stopped(&cluster, 4));
+}
+
+#[test]
+fn r102_a_removed_machine_stops_no_young_cluster() {
+    let mut cluster = site(5, 0, 48);
+    for machine in [3, 2] {
+        cluster.kill(machine);
+        cluster.call(0, remove(name(machine + 1))).outcome.unwrap();
+        cluster.run_for(WHILE);
+    }
+    reuse_the_third_machine(&mut cluster, false);
+    cluster.set_delays(delay_the_members);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 2, "other"));
 }

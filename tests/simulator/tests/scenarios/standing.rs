@@ -212,27 +212,6 @@ fn r108_a_node_that_heard_nobody_at_its_new_address_can_return() {
 }
 
 #[test]
-fn r108_a_leader_of_an_older_release_moves_no_member_back() {
-    let mut cluster = Cluster::new((1..=4).map(|number| config(number, &[1, 2, 3])).collect(), 43);
-    cluster.set_old_builds(&[0]);
-    (0..3).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 0..3);
-    cluster.call(0, transfer(Some(name(1)))).outcome.unwrap();
-    let begun = cluster.now;
-    move_node3(&mut cluster, &[0, 1, 3]);
-    // A true move is stored at once; the step ends with a pause of 2 s.
-    assert!(cluster.now.since(begun) < Duration::from_secs(3));
-    cluster.kill(3);
-    cluster.run_for(WHILE);
-    cluster.start(2);
-    cluster.run_for(WHILE);
-    assert!(problem(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004"));
-    cluster.start(3);
-    cluster.run_for(WHILE);
-    write(&mut cluster, 3, "moved");
-}
-
-#[test]
 fn a_node_can_move_to_an_address_at_which_its_copy_has_run() {
     let mut cluster = site(3, 1, 16);
     cluster.copy_directory(2, 3);

@@ -5,12 +5,13 @@
 //! answers is running, and a running member announces itself every two seconds. If it keeps answering and stays
 //! silent, its messages do not arrive. This needs no message of its own, so it works with all releases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_protocol::NodeId;
 use raftkv_raft::{self as raft, Time};
 
+use super::Peers;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::output::Output;
@@ -26,6 +27,28 @@ const FRESHNESS: Duration = Duration::from_secs(5);
 
 /// Number of election timeouts that a running member may need for a connection to this node.
 const CONNECTION_TIMEOUTS: u32 = 3;
+
+impl Peers {
+    /// Returns whether a member and a majority of these voters hear each other, as far as their accounts say.
+    pub(super) fn reaches_a_majority(
+        &self,
+        core: &Core,
+        now: Time,
+        node: raft::NodeId,
+        voters: &BTreeSet<raft::NodeId>,
+    ) -> bool {
+        let misses = |one: raft::NodeId, other: raft::NodeId| {
+            let member = core.members.current().member(one);
+            let misses = match one == core.raft.id() {
+                true => Some(&self.member.misses),
+                false => member.and_then(|member| Some(&self.statements.account(now, member)?.misses)),
+            };
+            misses.is_some_and(|misses| misses.contains(&NodeId(other.0)))
+        };
+        let is_reached = |voter: &&raft::NodeId| !misses(node, **voter) && !misses(**voter, node);
+        voters.iter().filter(is_reached).count() > voters.len() / 2
+    }
+}
 
 /// The probes of silent members.
 #[derive(Debug)]

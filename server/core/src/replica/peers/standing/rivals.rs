@@ -96,6 +96,17 @@ pub(super) fn yields(node: &Introduction, own: &OwnLog<'_>, said: &Said, list: &
     own.has_written != Some(false) && succeeds(own, said, list) && (said.has_given_way() || will_stop)
 }
 
+/// The later of the times of another cluster and of this one, and whether it is that of the other.
+fn later(theirs: Option<&u64>, ours: Option<&u64>) -> Option<(u64, Ordering)> {
+    Some((*theirs.max(ours)?, theirs.cmp(&ours))).filter(|(_, side)| side.is_ne())
+}
+
+/// Returns whether a node is at a place that its own cluster has not recorded yet.
+fn is_coming(node: &Introduction, own: &OwnLog<'_>) -> bool {
+    let mut there = own.members.at_place(&node.name, &node.address);
+    there.all(|member| member.identity != node.identity)
+}
+
 /// A running node of another cluster.
 #[derive(Clone, Copy)]
 struct Stranger<'a> {
@@ -112,22 +123,24 @@ impl Stranger<'_> {
     /// common origin the times at which they got their shared places. A cluster without a write has no such right.
     fn rank(self, own: &OwnLog<'_>) -> Option<Ordering> {
         let (its, ours) = (self.account?, own.decisions);
-        let dismissed = its.decisions.dismissed.get(&own.members.cluster);
-        let by_release = (dismissed.filter(|_| its.has_leader)).cmp(&ours.dismissed.get(&self.cluster));
-        if by_release.is_ne() && !mutant("release_forgotten") {
-            return Some(by_release);
-        }
+        let theirs = its.decisions.dismissed.get(&own.members.cluster);
+        let theirs = theirs.filter(|_| its.has_leader);
+        let by_release = later(theirs, ours.dismissed.get(&self.cluster));
+        planted!("release_forgotten" => let by_release = None);
         let members = self.list.members().iter();
         let shared = members.filter(|one| has_place(&own.members.members, &one.name, &one.address));
         let times_of = |at| its.decisions.places.get(at).zip(ours.places.get(at));
         let times = shared.filter_map(|one| times_of(&one.address));
-        let (their_time, our_time) = times.max_by_key(|(one, other)| *one.max(other))?;
+        let by_place = times.filter_map(|(its, ours)| later(Some(its), Some(ours))).max();
         let is_related = self.is_of_our_data(own) || succeeds(own, self.said, self.list);
-        let counts = match their_time > our_time {
-            true => its.has_leader && its.has_written,
-            false => own.has_written != Some(false),
+        let counts = |(_, side): &(_, Ordering)| match side {
+            Ordering::Greater => its.has_leader && its.has_written,
+            _ => own.has_written != Some(false),
         };
-        (is_related && counts && !mutant("times_of_places_ignored")).then(|| their_time.cmp(our_time))
+        let by_place =
+            by_place.filter(|last| is_related && counts(last) && !mutant("times_of_places_ignored"));
+        planted!("release_outlasts_a_move" => let by_place = by_place.filter(|_| by_release.is_none()));
+        by_release.max(by_place).map(|(_, side)| side)
     }
 
     /// Returns whether its cluster was made from this one, or from the same former one.
@@ -150,12 +163,11 @@ impl Stranger<'_> {
 
     /// Returns whether its list has this node, and that counts. It may be a drill to whose machine the node has come.
     fn claims(self, node: &Introduction, own: &OwnLog<'_>) -> bool {
-        let mut there = own.members.at_place(&node.name, &node.address);
-        let is_coming = there.all(|member| member.identity != node.identity);
         let since = |decisions: &Decisions| decisions.places.get(&node.address).copied();
         let is_owner = |its: &Account| its.has_written && since(&its.decisions) >= since(own.decisions);
         let is_owner = self.account.is_some_and(is_owner) && !mutant("successor_taken_for_a_drill");
-        let is_drill = (is_coming && self.is_of_our_data(own)) || (self.is_successor(own) && !is_owner);
+        let is_drill =
+            (is_coming(node, own) && self.is_of_our_data(own)) || (self.is_successor(own) && !is_owner);
         self.list.has_place_of(node)
             && (!is_drill || mutant("drill_claims_a_member"))
             && !yields(node, own, self.said, self.list)
@@ -186,7 +198,7 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
     let is_in_place =
         |one: &Stranger<'_>| is_current && has_place(&own.members.members, &one.said.name, one.address);
     let kept = strangers.iter().find(|one| {
-        let shares_a_place = one.list.has_place_of(node) || is_in_place(one);
+        let shares_a_place = (one.list.has_place_of(node) && !is_coming(node, own)) || is_in_place(one);
         one.rank(own) == Some(Ordering::Greater) && shares_a_place && !mutant("dismissed_cluster_serves_on")
     });
     let successor = strangers.iter().find(|one| {
@@ -199,7 +211,9 @@ pub(super) fn rival(node: &Introduction, own: &OwnLog<'_>, table: &Statements, n
         is_majority(one.list.members(), |voter| running.contains(&voter.identity))
     });
     let is_weak = own.is_young || mutant("minority_stops_an_agreed_cluster");
-    let (one, ground) = match (kept, successor, majority, claims.first()) {
+    let is_sure = |its: &Account| its.has_listened || mutant("removed_machine_stops_a_young_cluster");
+    let single = claims.iter().find(|one| one.said.account.iter().all(is_sure));
+    let (one, ground) = match (kept, successor, majority, single) {
         (Some(one), ..) if !one.is_heir(own) => (one, Ground::Dismissed),
         (Some(one), ..) | (_, Some(one), ..) => (one, Ground::Successor),
         (.., Some(one), _) if succeeds(own, one.said, one.list) => match own.has_written {

@@ -211,7 +211,7 @@ impl Statements {
     }
 
     /// The account of a member, if it speaks from its address.
-    pub(super) fn account(&self, now: Time, of: &Member) -> Option<&Account> {
+    pub(crate) fn account(&self, now: Time, of: &Member) -> Option<&Account> {
         let said = self
             .at(now, &of.address)
             .filter(|said| said.identity == of.identity);

@@ -1,6 +1,5 @@
 //! What a member says about itself, and what it knows about its own cluster.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Residence, Statement, StopCause};
@@ -44,23 +43,22 @@ impl Core {
         Some(Residence { entry, address })
     }
 
-    pub(super) fn first_members(&self) -> Option<Membership> {
-        Membership::decode(&self.members.bootstrap_payload()?).ok()
+    fn has_listened(&self, now: Time) -> bool {
+        let leads = self.raft.leader() == Some(self.raft.id());
+        (leads || now.since(self.started_at) >= PATIENCE) && !self.presences.is_removed()
     }
 
     /// A recovery or a restore lists the members of the former cluster as removed, last, in its bootstrap entry.
     fn predecessors(&self) -> Vec<NodeId> {
-        let removed = self.first_members().into_iter().flat_map(|first| first.removed);
+        let removed = self.members.first().into_iter().flat_map(|first| first.removed);
         Vec::from_iter(removed.rev().take(MAX_ADDRESSES).map(|one| one.identity))
     }
 }
 
 impl Peers {
-    /// Sends the announcement of this node. Newer members get the first ones alone, until one answers. So they stop a former
-    /// machine before a leader of an older release takes it for a move (R108).
+    /// Sends the announcement of this node.
     pub(super) fn announce(&self, core: &Core, now: Time, to: &Address, out: &mut Outbox) {
-        let is_tried = now >= self.member.on_trial_until || mutant("older_leader_hears_a_start_first");
-        self.state(core, to, Occasion::Announces(core.presence()), is_tried, out);
+        self.state(core, now, to, Occasion::Announces(core.presence()), out);
     }
 
     /// Sends an introduction of this node. A restored node adds its origin and its progress.
@@ -79,10 +77,10 @@ impl Peers {
             restore: self.restore_report(core, now).filter(|_| may_be_joined),
             predecessors: core.predecessors(),
         };
-        self.state(core, to, occasion, true, out);
+        self.state(core, now, to, occasion, out);
     }
 
-    fn state(&self, core: &Core, to: &Address, occasion: Occasion, is_for_all: bool, out: &mut Outbox) {
+    fn state(&self, core: &Core, now: Time, to: &Address, occasion: Occasion, out: &mut Outbox) {
         let pair = |id: raft::EntryId| (id.term.0, id.index.get());
         // Members pass on only what they hear themselves, so a verdict cannot outlive its evidence by going in a circle.
         let rival = self.member.rival.as_ref();
@@ -104,13 +102,19 @@ impl Peers {
             is_claimed: rival.is_some_and(|rival| rival.is_claimed),
             misses: self.member.misses.clone(),
             has_leader: core.raft.leader().is_some() && core.mode().votes,
+            has_listened: core.has_listened(now),
             decisions: roster.decisions.clone(),
-            addresses: roster.addresses(core.first_members(), members),
+            addresses: roster.addresses(core.members.first(), members),
             released: core.presences.released,
         };
+        // Newer members get the first announcements alone, until one answers. So they stop a former machine before a leader of
+        // an older release takes it for a move (R108).
+        let is_on_trial = matches!(occasion, Occasion::Announces(_))
+            && now < self.member.on_trial_until
+            && !mutant("older_leader_hears_a_start_first");
         let statement = Box::new(Statement {
+            has_older_form: !is_on_trial && account.condition != Condition::Stopped(StopCause::Outdated),
             occasion,
-            has_older_form: is_for_all && account.condition != Condition::Stopped(StopCause::Outdated),
             account,
         });
         out.send(to, NodeMessage::Statement(statement));
@@ -145,7 +149,7 @@ impl Peers {
     /// The facts on which the decision about this node depends.
     pub(super) fn own<'a>(&'a self, core: &'a Core, now: Time) -> Own<'a> {
         let restoring = &self.member.restoring;
-        let has_founded_alone = core.first_members().is_some_and(|first| {
+        let has_founded_alone = core.members.first().is_some_and(|first| {
             first.removed.is_empty() && first.members.len() == 1 && first.member(core.raft.id()).is_some()
         });
         // A node that has stopped only follows its rival.
@@ -160,8 +164,7 @@ impl Peers {
                 has_begun: is_stopped || !restoring.is_unused(),
                 members: core.members.current(),
                 members_entry: core.members.entry_as_of(core.raft.last().index),
-                has_listened: core.raft.leader() == Some(core.raft.id())
-                    || now.since(core.started_at) >= PATIENCE,
+                has_listened: core.has_listened(now),
                 predecessors: core.predecessors(),
                 has_written: match self.has_written(core) {
                     true => Some(true),
@@ -171,26 +174,6 @@ impl Peers {
                 is_young: has_founded_alone && Duration::from_micros(core.log_time_now_us(now)) < YOUNG,
             }),
         }
-    }
-
-    /// Returns whether a member and a majority of these voters hear each other, as far as their accounts say.
-    pub(crate) fn reaches_a_majority(
-        &self,
-        core: &Core,
-        now: Time,
-        node: raft::NodeId,
-        voters: &BTreeSet<raft::NodeId>,
-    ) -> bool {
-        let misses = |one: raft::NodeId, other: raft::NodeId| {
-            let said = core.address_of(one).and_then(|at| self.statements.at(now, at));
-            let misses = match one == core.raft.id() {
-                true => Some(&self.member.misses),
-                false => said.and_then(|said| Some(&said.account.as_ref()?.misses)),
-            };
-            misses.is_some_and(|misses| misses.contains(&NodeId(other.0)))
-        };
-        let is_reached = |voter: &&raft::NodeId| !misses(node, **voter) && !misses(**voter, node);
-        voters.iter().filter(is_reached).count() > voters.len() / 2
     }
 
     /// Counts the voters. A joint configuration needs two majorities, so it counts those for which one is missing.

@@ -164,7 +164,7 @@ impl Peers {
             mark("member came back without its log");
             return None;
         }
-        let first = core.first_members();
+        let first = core.members.first();
         if first.is_some_and(|first| first.member(node).is_some()) {
             return core.bootstrap_for(identity);
         }

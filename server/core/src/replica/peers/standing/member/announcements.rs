@@ -148,7 +148,12 @@ impl Peers {
         let founder = members.members.iter().min_by_key(|member| &member.name);
         let is_founder = founder.is_some_and(|founder| founder.identity == ours.identity);
         let (stored, incarnation) = (stored.address.clone(), presence.incarnation);
-        let verdict = self.judge_by_records(core, now, presence, residence);
+        let verdict = match condition {
+            Some(_) => self.judge_by_records(core, now, presence, residence),
+            // A release up to 0.5 does not say which moves it has seen.
+            None => (*address != stored && core.members.bars_older_release(identity, address))
+                .then(|| Ruling::Duplicate(stored.clone())),
+        };
         let status = match verdict.unwrap_or_else(|| self.judge_by_life(core, now, presence, stored)) {
             Ruling::Outdated(address) => {
                 mark("former machine of a moved member refused");

@@ -53,7 +53,7 @@ pub(crate) struct Insider {
     next_call: Option<Time>,
     next_admission: Time,
     /// The members that were silent at the last announcement of this node.
-    misses: Vec<NodeId>,
+    pub(in crate::replica::peers) misses: Vec<NodeId>,
     /// The cluster to which this one gives way, while the statements show it.
     rival: Option<Rival>,
     /// The number of running members that an operator has released, and the time of its last change.

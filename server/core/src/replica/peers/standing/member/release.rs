@@ -56,7 +56,7 @@ impl Peers {
         if let Some(&Release { rival, stopped_us }) = released.first().filter(|_| is_due) {
             let (members, version) = (core.members.current().clone(), core.members.version());
             let mut roster = core.members.roster().clone();
-            roster.dismiss(rival, stopped_us);
+            roster.dismiss(rival, stopped_us.max(core.clock.own_wall_us(now).unwrap_or(0)));
             // After a refusal, the next announcement repeats it.
             let _ = propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::SameMembers);
         }

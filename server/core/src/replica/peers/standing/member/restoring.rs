@@ -120,7 +120,7 @@ impl Restoring {
 
     fn watch_peers(&mut self, core: &Core) {
         let (current, ours) = (core.members.current(), &core.config.introduction);
-        let first = core.first_members();
+        let first = core.members.first();
         let has_lost_nobody = first.is_some_and(|first| first.removed == current.removed);
         if has_lost_nobody && is_only_voter(current, ours.identity) {
             self.peers = others(ours).cloned().collect();
