@@ -100,6 +100,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a removed machine stops an unrelated cluster before it has learned of its removal (R102)",
     ),
     (
+        "lagging_member_refuses_a_move_back",
+        "a member that has missed a move back suspends the node that has the last writes (R108)",
+    ),
+    (
         "ancestors_forgotten",
         "a cluster serves beside its successor, because it has replaced all members of the backup (R110)",
     ),

@@ -112,24 +112,45 @@ fn r108_a_leader_of_an_older_release_moves_no_member_back() {
 
 #[test]
 fn r108_a_former_machine_of_an_older_release_gets_no_place_and_no_vote() {
-    // Version 1 knows only the addresses of the founders, and version 5 needs to know none.
+    // Version 1 knows only the addresses of the founders, and version 5 needs neither them nor a leader.
     for (old, former) in [(&[2][..], 2), (&[], 3)] {
         let mut cluster = mixed(old, 46);
         for (from, to) in [(2, 3), (3, 4)] {
             move_node(&mut cluster, from, to);
             cluster.run_for(WHILE);
         }
-        cluster.kill(1);
+        cluster.isolate(1);
         write(&mut cluster, 0, "late");
         [0, 4].into_iter().for_each(|machine| cluster.kill(machine));
+        cluster.run_for(WHILE);
+        cluster.rejoin(1);
+        if old.is_empty() {
+            cluster.start(1);
+        }
         cluster.set_old_builds(&[former]);
-        [1, former].into_iter().for_each(|machine| cluster.start(machine));
+        cluster.start(former);
         cluster.run_for(WHILE);
         assert_eq!(cluster.leader(), None);
         cluster.start(4);
         wait_for(&mut cluster, [1, 4]);
         assert!(has(&mut cluster, 1, "late"));
     }
+}
+
+#[test]
+fn r108_a_member_that_has_missed_a_move_back_accepts_an_older_release() {
+    let mut cluster = mixed(&[0], 49);
+    move_node(&mut cluster, 2, 3);
+    cluster.run_for(WHILE);
+    cluster.kill(1);
+    move_node(&mut cluster, 3, 2);
+    cluster.run_for(WHILE);
+    write(&mut cluster, 0, "late");
+    cluster.kill(0);
+    cluster.set_old_builds(&[0, 2]);
+    cluster.start(1);
+    wait_for(&mut cluster, [1, 2]);
+    assert!(has(&mut cluster, 1, "late"));
 }
 
 #[test]

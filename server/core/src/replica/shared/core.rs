@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, CheckedCommand, GroupId, MemberId, NodeId, PeerMessage, RaftBody, RaftMessage,
+    Address, CheckedCommand, ClusterVersion, GroupId, MemberId, NodeId, PeerMessage, RaftBody, RaftMessage,
 };
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{
@@ -178,6 +178,20 @@ impl Core {
     /// Returns whether the log ends before the admission of this node. Its configuration is then one of the past.
     pub(crate) fn lacks_own_admission(&self) -> bool {
         self.is_new(self.config.introduction.identity) && !mutant("new_member_acts_on_a_former_list")
+    }
+
+    /// Returns whether a process of a release up to 0.5 must be a former machine of a member that is stored elsewhere (R108): the
+    /// cluster's version excludes the release, or the member has been at that address. A node that has known no leader since its
+    /// start may have missed a move back.
+    pub(crate) fn bars_older_release(&self, member: NodeId, at: &Address) -> bool {
+        let is_current = self.presences.has_known_leader || mutant("lagging_member_refuses_a_move_back");
+        let has_left = is_current
+            && self
+                .members
+                .roster()
+                .has_been_at(self.members.first(), member, at);
+        (has_left || self.members.version() >= ClusterVersion::V5)
+            && !mutant("former_machine_of_an_older_release_welcomed")
     }
 
     /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly. The members of an

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftkv_protocol::{
     Address, ClusterVersion, Introduction, LeaderHint, Member, MemberId, NodeId, NodeName,
 };
-use raftkv_raft::simulation::{mutant, planted};
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Entry, EntryKind, Index};
 
 use crate::membership::{Membership, Roster, UnreadableMembership, cluster_version_in};
@@ -111,13 +111,6 @@ impl Members {
     /// The members in the bootstrap entry.
     pub(crate) fn first(&self) -> Option<Membership> {
         Membership::decode(&self.bootstrap_payload()?).ok()
-    }
-
-    /// Returns whether a process of a release up to 0.5 must be a former machine of a member that is stored elsewhere (R108): the
-    /// member has been at that address, or the cluster's version excludes the release.
-    pub(crate) fn bars_older_release(&self, member: NodeId, at: &Address) -> bool {
-        (self.version() >= ClusterVersion::V5 || self.roster().has_been_at(self.first(), member, at))
-            && !mutant("former_machine_of_an_older_release_welcomed")
     }
 
     /// Configurations to store in the flush metadata with a state up to `applied`, while the log starts after

@@ -286,7 +286,7 @@ impl Rival {
         let is_listed = self.is_claimed || self.ground == Ground::OneMember;
         let verb = if is_listed { "replace" } else { "add" };
         format!(
-            "{evidence}. This cluster has stopped, and keeps its files. To keep its data, stop that cluster, stop all nodes \
+            "{evidence}. This cluster has stopped, and keeps its files. To keep this cluster, stop that one, stop all nodes \
              of this one, delete the file `stopped` in each data directory, and start them. To keep that cluster, switch \
              this machine off if that cluster runs a {name} of its own. Otherwise start this node with its data directory \
              from there. If it has none, move this one away, start the node with --join {address} and run: kvctl \

@@ -151,7 +151,7 @@ impl Peers {
         let verdict = match condition {
             Some(_) => self.judge_by_records(core, now, presence, residence),
             // A release up to 0.5 does not say which moves it has seen.
-            None => (*address != stored && core.members.bars_older_release(identity, address))
+            None => (*address != stored && core.bars_older_release(identity, address))
                 .then(|| Ruling::Duplicate(stored.clone())),
         };
         let status = match verdict.unwrap_or_else(|| self.judge_by_life(core, now, presence, stored)) {

@@ -110,6 +110,7 @@ impl Peers {
     /// Decides whether this node takes part, and carries that out. It precedes the timers of consensus.
     pub(crate) fn decide_part(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         self.follow_restore(core);
+        core.presences.has_known_leader |= core.raft.leader().is_some();
         let has_given_way = core.presences.stop().map(|stop| stop.cause) == Some(StopCause::GaveWay);
         // A node that is suspended for another reason decides nothing.
         let is_free = core.mode().votes || matches!(core.presences.part, Part::Waits { .. });
