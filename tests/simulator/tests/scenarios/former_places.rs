@@ -140,6 +140,8 @@ fn r108_a_former_machine_of_an_older_release_gets_no_place_and_no_vote() {
 #[test]
 fn r108_a_member_that_has_missed_a_move_back_accepts_an_older_release() {
     let mut cluster = mixed(&[0], 49);
+    // The cluster stays at version 1. A simulated older leader would refuse the move back, unlike a real one.
+    cluster.set_old_builds(&[]);
     move_node(&mut cluster, 2, 3);
     cluster.run_for(WHILE);
     cluster.kill(1);
@@ -147,7 +149,7 @@ fn r108_a_member_that_has_missed_a_move_back_accepts_an_older_release() {
     cluster.run_for(WHILE);
     write(&mut cluster, 0, "late");
     cluster.kill(0);
-    cluster.set_old_builds(&[0, 2]);
+    cluster.set_old_builds(&[2]);
     cluster.start(1);
     wait_for(&mut cluster, [1, 2]);
     assert!(has(&mut cluster, 1, "late"));
