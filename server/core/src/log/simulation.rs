@@ -15,6 +15,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the log reports a batch as synced without syncing it (R34)",
     ),
     (
+        "unreadable_spare_ends_the_start",
+        "a spare that cannot be opened ends a start that has already changed files (R95)",
+    ),
+    (
         "X10_lead_not_synced",
         "a segment is renamed before its header and the batches copied by recovery are synced (R36)",
     ),

@@ -5,6 +5,8 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use raftkv_raft::simulation::planted;
+
 use super::LogConfig;
 use super::error::{LogError, io_error};
 use super::format::{BLOCK_BYTES, Origin};
@@ -64,7 +66,7 @@ pub(super) struct Spare {
 }
 
 impl<D: Disk> SparePool<D> {
-    /// Creates a pool with the spares on disk. Removes incomplete files and those with another size.
+    /// Creates a pool with the spares on disk. Removes incomplete files, unreadable ones, and those with another size.
     pub(super) fn open(disk: D, config: LogConfig) -> Result<SparePool<D>, LogError> {
         let mut spares = Spares::default();
         for name in disk.list().map_err(io_error("listing", "the data directory"))? {
@@ -72,8 +74,9 @@ impl<D: Disk> SparePool<D> {
                 Some(FileKind::Unfinished) => disk.remove(&name).map_err(io_error("removing", &name))?,
                 Some(FileKind::Spare(number)) => {
                     spares.next_number = spares.next_number.max(number + 1);
-                    let size_bytes = measured(&disk, &name)?;
-                    if size_bytes == config.segment_size_bytes {
+                    planted!("unreadable_spare_ends_the_start" => measured(&disk, &name)?);
+                    let size_bytes = config.segment_size_bytes;
+                    if measured(&disk, &name).ok() == Some(size_bytes) {
                         // The file may contain zeros, but that is not checked.
                         let origin = Origin::Recycled;
                         spares.ready.push(Spare {
@@ -86,7 +89,8 @@ impl<D: Disk> SparePool<D> {
                     }
                 }
                 Some(FileKind::Segment(_)) => {
-                    spares.largest_bytes = spares.largest_bytes.max(measured(&disk, &name)?);
+                    // The survey has read the segments that the log needs.
+                    spares.largest_bytes = spares.largest_bytes.max(measured(&disk, &name).unwrap_or(0));
                 }
                 None => {}
             }
@@ -196,16 +200,17 @@ impl<D: Disk> SparePool<D> {
         self.spares().room = Room { left, of };
     }
 
-    /// Turns an unneeded segment into a spare, or removes it if there are enough spares or its size differs.
-    /// Durable on return.
+    /// Turns an unneeded segment into a spare, or removes it if there are enough spares, it is unreadable, or its
+    /// size differs. Durable on return.
     pub(super) fn recycle(&self, segment: &str) -> Result<(), LogError> {
-        let size_bytes = match measured(&self.disk, segment) {
+        let size_bytes = self.config.segment_size_bytes;
+        let is_reusable = match measured(&self.disk, segment) {
             Err(LogError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
                 return Ok(());
             }
-            measured => measured?,
+            measured => measured.ok() == Some(size_bytes),
         };
-        if size_bytes == self.config.segment_size_bytes && self.spares().ready.len() < self.most_kept()? {
+        if is_reusable && self.spares().ready.len() < self.most_kept()? {
             let name = names::spare(self.take_number());
             self.disk
                 .rename(segment, &name)

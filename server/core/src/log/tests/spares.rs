@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use super::model::*;
-use crate::disk::{Disk, SimulatedDisk};
+use crate::disk::{Disk, RealDisk, SimulatedDisk};
 use crate::log::{Log, LogConfig};
 
 fn files(disk: &SimulatedDisk, ending: &str) -> usize {
@@ -122,4 +122,17 @@ fn new_files_take_a_quarter_of_the_free_space_at_most() {
     assert_eq!(prepare(), 0);
     disk.limit_free_bytes(Some(4 * FREE_BYTES));
     assert_eq!(prepare(), 1);
+}
+
+#[test]
+fn a_spare_that_cannot_be_opened_is_removed() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = RealDisk::open(directory.path()).unwrap();
+    drop(Log::create(disk.clone(), config(), OWNER, &bootstrap(), hard_state(1, 1)).unwrap());
+    // Not even root can open a link to itself.
+    let spare = directory.path().join(crate::log::names::spare(7));
+    std::os::unix::fs::symlink(&spare, &spare).unwrap();
+    let recovered = Log::open(disk, config(), NODE).unwrap().unwrap();
+    assert_eq!(recovered.last, Model::new().last());
+    assert!(!spare.is_symlink());
 }
