@@ -466,6 +466,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the changes of a range have an empty page for each window in the gap of a recovery",
     ),
     (
+        "archive_dated_by_the_own_clock",
+        "a page of an archive has the time of a follower's clock (R74)",
+    ),
+    (
+        "no_tick_for_a_member_of_an_idle_cluster",
+        "a restarted member takes the log time of the last write for the present one (R74)",
+    ),
+    (
         "archive_repeats_part_of_a_revision",
         "a page of an archive that begins within a revision repeats its earlier changes",
     ),

@@ -13,8 +13,9 @@ use raftkv_protocol::{
 use super::cluster::{Cluster, code, delete, put};
 use super::flushes::{tiny, write_many};
 use super::login_key::enable_users;
-use super::past_by_age::{timed, usual};
+use super::past_by_age::{NEW_YEAR_US, timed, usual};
 use super::tenure::write;
+use raftkv_core::internal::Input;
 use raftkv_core::replica::{NodeConfig, WarningKind};
 
 /// A cluster whose leader has recorded the time of day.
@@ -134,6 +135,31 @@ fn the_leases_are_sent_when_one_begins_or_ends_but_not_for_a_renewal() {
     assert_eq!(leases(&mut cluster), None);
     done(&mut cluster, write(&Command::RevokeLease { id }));
     assert_eq!(leases(&mut cluster), Some(Vec::new()));
+}
+
+#[test]
+fn a_follower_dates_its_pages_by_the_clock_of_the_leader_also_after_its_start() {
+    let mut cluster = ready(usual());
+    let origin_us = |page: ChangePage| {
+        let moment = page.present.expect("an empty page").moment;
+        moment.time_us - moment.log_time_us
+    };
+    done(&mut cluster, put("k", "v"));
+    cluster.run_for(Duration::from_secs(3));
+    let follower = cluster.follower();
+    let before_us = origin_us(page(&mut cluster, follower, ChangesRequest::default()));
+    cluster.kill(follower);
+    cluster.start(follower);
+    let ahead = Input::WallClock {
+        origin_us: NEW_YEAR_US + 3_000_000,
+    };
+    cluster.tell(follower, ahead);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    let asked = request(ArchiveRequest::Changes(ChangesRequest::default()));
+    assert_eq!(code(&cluster.call(follower, asked)), Some(ErrorCode::NoLeader));
+    cluster.run_for(Duration::from_secs(5));
+    let after_us = origin_us(page(&mut cluster, follower, ChangesRequest::default()));
+    assert_eq!(after_us, before_us);
 }
 
 #[test]

@@ -13,7 +13,7 @@ use raftkv_core::internal::Input;
 use raftkv_core::replica::{NodeConfig, RetentionConfig};
 use raftkv_core::store::history::HistoryLimits;
 
-const NEW_YEAR_US: u64 = 1_767_225_600_000_000;
+pub(super) const NEW_YEAR_US: u64 = 1_767_225_600_000_000;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn ago(cluster: &mut Cluster, machine: usize, ago: Duration) -> Response {
@@ -73,6 +73,24 @@ fn time_without_a_leader_counts_and_every_node_answers_alike() {
         let before_the_cluster = ago(&mut cluster, machine, 3600 * SECOND);
         assert_eq!(code(&before_the_cluster), Some(ErrorCode::Compacted));
     }
+}
+
+#[test]
+fn a_member_that_restarts_in_an_idle_cluster_learns_the_time() {
+    let mut cluster = timed(usual());
+    cluster.call(0, put("key", "old"));
+    cluster.run_for(30 * SECOND);
+    cluster.call(0, put("key", "new"));
+    cluster.run_for(60 * SECOND);
+    let follower = cluster.follower();
+    cluster.kill(follower);
+    start(&mut cluster, follower);
+    cluster.run_for(10 * SECOND);
+    assert_eq!(values(&ago(&mut cluster, follower, 20 * SECOND)), [b"new"]);
+    assert_eq!(values(&ago(&mut cluster, follower, 80 * SECOND)), [b"old"]);
+    let last = cluster.node(0).raft().unwrap().last();
+    cluster.run_for(60 * SECOND);
+    assert_eq!(cluster.node(0).raft().unwrap().last(), last, "the ticks end");
 }
 
 #[test]

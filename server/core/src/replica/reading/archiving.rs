@@ -11,6 +11,7 @@ use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     Answer, AuthCommand, BackupPiece, CheckedCommand, ClusterId, ClusterVersion, ErrorCode, Failure,
 };
+use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::page_read::future;
@@ -48,10 +49,7 @@ pub(crate) fn wanted(core: &Core, now: Time, asked: &AskedChanges) -> Result<His
         );
         return Err(Failure::new(ErrorCode::TooLarge, message));
     }
-    let moment = Moment {
-        time_us: wall_time_us(core, now)?,
-        log_time_us: core.log_time_now_us(now),
-    };
+    let moment = present_moment(core, now)?;
     let wanted = core
         .store
         .archive_wanted((source, after), (request.known, with_callers), moment);
@@ -61,6 +59,18 @@ pub(crate) fn wanted(core: &Core, now: Time, asked: &AskedChanges) -> Result<His
         oldest_kept: core.store.oldest_kept(),
         max_items: u32::MAX,
     })
+}
+
+/// The present by the clock of the leader. After a start or an election a node can use its own clock for a moment. An
+/// archiver would take the difference for a jump.
+fn present_moment(core: &Core, now: Time) -> Result<Moment, Failure> {
+    let (time_us, log_time_us) = (wall_time_us(core, now)?, core.log_time_now_us(now));
+    let is_recorded = core.store.wall_clock().wall_at(log_time_us) == Some(time_us);
+    if !is_recorded && !mutant("archive_dated_by_the_own_clock") {
+        let message = "this node does not know the leader's time of day yet; retry";
+        return Err(Failure::new(ErrorCode::NoLeader, message));
+    }
+    Ok(Moment { time_us, log_time_us })
 }
 
 fn wall_time_us(core: &Core, now: Time) -> Result<u64, Failure> {

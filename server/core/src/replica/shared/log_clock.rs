@@ -9,7 +9,8 @@
 //!
 //! Without writes, a tick comes at each deadline, and after a sixteenth of the time until the next one, within 0.5 to
 //! 20 s. Log time pauses while there is no leader. A new leader continues from the last message of the former one. It
-//! ticks at once, and again whenever a member has restarted or received an entry late.
+//! ticks at once, and again whenever a member has restarted or received an entry late. These ticks also come while nothing
+//! can expire, because that member would otherwise misdate reads by age and the pages of an archive.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -361,7 +362,7 @@ fn tolerance_us() -> u64 {
 }
 
 impl Core {
-    /// Advances log time while something can expire.
+    /// Advances log time while something can expire, or a member does not know it.
     pub(crate) fn propose_tick(&mut self, now: Time) {
         if now < self.next_tick() {
             return;
@@ -433,9 +434,12 @@ impl Core {
         self.clock.now_us(now).max(self.store.log_time_us())
     }
 
-    /// Time of the next tick; never, unless this node leads, something can expire, and the disk has room for that.
+    /// Time of the next tick; never, unless this node leads, a tick is needed, and the disk has room for it.
     pub(crate) fn next_tick(&self) -> Time {
-        let next_us = self.store.next_deadline_us();
+        let is_wanted = self.clock.is_stamp_wanted
+            && self.store.wall_clock().newest().is_some()
+            && !mutant("no_tick_for_a_member_of_an_idle_cluster");
+        let next_us = self.store.next_deadline_us().or(is_wanted.then_some(u64::MAX));
         let may_propose = |_: &u64| self.raft.role() == RoleName::Leader && !self.could_fill_the_disk();
         let Some(deadline_us) = next_us.filter(may_propose) else {
             return Time::NEVER;
