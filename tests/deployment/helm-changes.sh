@@ -69,7 +69,7 @@ set_mode() {
 }
 break_node() {
     set_mode "$1" 0
-    prints '*deleted*' kubectl delete pod "$1"
+    delete_pods "$1"
     eventually is_unready "$1"
 }
 
@@ -124,7 +124,7 @@ help_highest_pod() {
     eventually kubectl wait statefulset/raftkv --timeout 1s \
         --for "jsonpath={.status.observedGeneration}=$(kubectl get statefulset raftkv --output 'jsonpath={.metadata.generation}')"
     is_pending raftkv-2
-    prints '*deleted*' kubectl delete pod raftkv-2
+    delete_pods raftkv-2
 }
 
 upgrades_and_rollbacks_repair_a_broken_cluster() {
@@ -142,7 +142,7 @@ upgrades_and_rollbacks_repair_a_broken_cluster() {
     is_whole 3
     # No pod starts.
     upgrade --set "updateStrategy=OnDelete,$too_much"
-    prints '*deleted*' kubectl delete pods raftkv-{0,1,2}
+    delete_pods raftkv-{0,1,2}
     eventually is_pending raftkv-0
     upgrade --set updateStrategy=RollingUpdate --no-hooks
     run_page Repairs 2
@@ -362,7 +362,7 @@ pods_return_to_their_volumes_after_a_machine_is_added() {
     begin machines
     start_release
     add_machine added ''
-    prints '*deleted*' kubectl delete pod raftkv-2
+    delete_pods raftkv-2
     eventually prints node kubectl get pod raftkv-2 --output 'jsonpath={.spec.nodeName}'
     is_whole 3
     prints '*deleted*' kubectl delete node added

@@ -103,7 +103,7 @@ the_cluster_grows_over_old_volumes_and_a_rollback_shrinks_it() {
 
 a_stopping_pod_stays_a_member() {
     prints '*cordoned' kubectl cordon node
-    prints '*deleted*' kubectl delete pod raftkv-2
+    delete_pods raftkv-2
     has_voters 3
     prints '*uncordoned' kubectl uncordon node
     is_whole 3
@@ -111,7 +111,7 @@ a_stopping_pod_stays_a_member() {
 
 delete_volume() {
     prints '*deleted*' kubectl delete persistentvolumeclaim "data-$1" --wait=false
-    prints '*deleted*' kubectl delete pod "$1"
+    delete_pods "$1"
 }
 
 # signal_others SIGNAL: this namespace has no other processes with these variables.
