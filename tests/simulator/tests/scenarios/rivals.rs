@@ -139,7 +139,9 @@ pub(super) fn recovered_with_new_members(seed: u64) -> Cluster {
 fn r110_a_member_that_has_missed_the_first_write_stops_no_successor() {
     for has_written in [true, false] {
         let mut cluster = recovered_with_new_members(21);
+        // After a complete stop, the node applies its whole log at the next start.
         cluster.shut_down(0);
+        cluster.run_for(Duration::from_secs(1));
         cluster.kill(0);
         (1..3).for_each(|machine| cluster.start(machine));
         cluster.run_for(WHILE);
