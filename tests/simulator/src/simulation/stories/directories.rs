@@ -81,7 +81,7 @@ impl Site {
 
     /// Copies a directory while its node runs, and again when the whole cluster has stopped. So no leader remembers what the
     /// node has acknowledged (R107).
-    fn copy_in_two_passes(&mut self, slot: usize, rng: &mut Rng) {
+    pub(super) fn copy_in_two_passes(&mut self, slot: usize, rng: &mut Rng) {
         self.run_for(SECOND);
         let first = self.cluster.files(slot);
         self.run_for(SECOND + rng.u64(..SECOND));

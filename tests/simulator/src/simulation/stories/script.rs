@@ -37,6 +37,8 @@ enum Move {
     SetAside(Who),
     /// Restarts from an older copy of the directory.
     PutBackOlder(Who),
+    /// Restarts from a copy that was made in two passes.
+    CopyInTwoPasses(Who),
     CutOff(Who),
     FailDuringACatchUp,
 }
@@ -86,6 +88,7 @@ impl Move {
             Move::Wipe(who) => who.each(site, |site, slot| site.wipe(slot, false)),
             Move::SetAside(who) => who.each(site, |site, slot| site.wipe(slot, true)),
             Move::PutBackOlder(who) => who.each(site, |site, slot| site.put_back_older(slot, rng)),
+            Move::CopyInTwoPasses(who) => who.each(site, |site, slot| site.copy_in_two_passes(slot, rng)),
             Move::CutOff(who) => site.cut_off(&who.slots(site)),
             Move::FailDuringACatchUp => {
                 Who::Leader.each(site, |site, slot| {
