@@ -466,6 +466,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the changes of a range have an empty page for each window in the gap of a recovery",
     ),
     (
+        "restarted_leader_trusts_an_old_record",
+        "the first reads by age after a restart overlook the time without a leader (R74)",
+    ),
+    (
         "archive_dated_by_the_own_clock",
         "a page of an archive has the time of a follower's clock (R74)",
     ),

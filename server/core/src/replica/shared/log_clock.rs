@@ -288,9 +288,11 @@ impl LogClock {
     /// node's own clock counts.
     fn wall_us(&self, now: Time, newest: WallTime, log_time_us: u64) -> u64 {
         let recorded_us = newest.wall_at(log_time_us);
+        // A restarted leader can apply older records after its election, and its own clock is the one that counts.
+        let leads = self.running.is_some() && !mutant("restarted_leader_trusts_an_old_record");
         let may_miss_one = self
             .before_leader
-            .is_some_and(|(before, until)| before == Some(newest) && now < until);
+            .is_some_and(|(before, until)| (leads || before == Some(newest)) && now < until);
         let own_us = self
             .wall_origin_us
             .map(|origin_us| origin_us.saturating_add(now.0));
@@ -569,5 +571,18 @@ mod tests {
         clock.applied(index(2), 150, Time(40));
         clock.start(Time(1_000));
         assert_eq!(clock.stamp_us(Time(1_000)), 150);
+    }
+
+    #[test]
+    fn a_restarted_leader_prefers_its_clock_to_a_record_that_it_applies_late() {
+        let mut clock = LogClock::default();
+        clock.set_wall_origin(100_000_000);
+        clock.start(Time(0));
+        clock.leader_changed(Time(0), None);
+        let before_the_outage = WallTime {
+            log_time_us: 0,
+            wall_us: 40_000_000,
+        };
+        assert_eq!(clock.wall_us(Time(1_000), before_the_outage, 1_000), 100_001_000);
     }
 }
