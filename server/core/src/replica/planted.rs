@@ -478,6 +478,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a restarted member takes the log time of the last write for the present one (R74)",
     ),
     (
+        "archive_takes_erased_values",
+        "a page of an archive has zeros for the values that a snapshot has erased",
+    ),
+    (
         "archive_repeats_part_of_a_revision",
         "a page of an archive that begins within a revision repeats its earlier changes",
     ),

@@ -91,6 +91,8 @@ pub(super) struct Rules {
     pub(super) repeats_reads_and_refusals: bool,
     /// True if the copy of the flush metadata has digests of the tables (`snapshot/digests.rs`).
     pub(super) has_digests: bool,
+    /// True if snapshots erase trimmed values in the files of history. Older builds would give the zeros to an archive.
+    pub(super) erases_history: bool,
     /// Base of the limit for the bytes that a transaction examines (`apply/txn/work.rs`).
     pub(super) max_examined_bytes: u64,
 }
@@ -135,6 +137,7 @@ impl Rules {
         exempts_chosen_ids: false,
         repeats_reads_and_refusals: false,
         has_digests: false,
+        erases_history: false,
         max_examined_bytes: u64::MAX,
     };
 
@@ -181,6 +184,7 @@ impl Rules {
         exempts_chosen_ids: true,
         repeats_reads_and_refusals: true,
         has_digests: true,
+        erases_history: true,
         max_examined_bytes: 512 << 20,
         ..Rules::V4
     };

@@ -2,6 +2,7 @@
 //!
 //! A trim deletes whole files, so the oldest one can still have such values. The copy has zeros in their place. Each
 //! entry keeps its size, key and numbers: the index stays valid, and later events get their versions from them.
+//! A flag marks the record, because archives also read trimmed events.
 
 use raftkv_protocol::Revision;
 
@@ -62,7 +63,7 @@ fn without_value(entry: &Entry) -> Option<Vec<u8>> {
         .filter(|record| matches!(record.value, Value::Inline(_)))?;
     let zeros = vec![0; entry.record.len() - record.borrowed_with(&[]).encoded_len()];
     let (mut erased, author) = (Vec::new(), str::from_utf8(&entry.author).ok()?);
-    let encode = |out: &mut Vec<u8>| record.borrowed_with(&zeros).encode(out);
+    let encode = |out: &mut Vec<u8>| record.borrowed_with(&zeros).encode_erased(out);
     Entry::put(
         &mut erased,
         entry.revision,

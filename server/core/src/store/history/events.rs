@@ -13,6 +13,7 @@ use super::memtable::MemtableHistory;
 use super::range::KeyRange;
 use super::view::decode_slot;
 use crate::disk::DiskFile;
+use crate::store::records::record::is_erased;
 use crate::store::{Slot, StoreError};
 
 /// Distance in revisions up to which skipping blocks is cheaper than a new search.
@@ -40,6 +41,8 @@ pub struct Events<F> {
     block: Option<(BlockHeader, u32)>,
     /// Author of the last event; empty: none.
     author: Bytes,
+    /// Whether the last event has zeros in the place of its value.
+    is_erased: bool,
     /// Author of the following events of the block, at cluster version 1.
     announced: Bytes,
     from: Revision,
@@ -59,6 +62,7 @@ impl<F: DiskFile> Events<F> {
             scans: VecDeque::new(),
             block: None,
             author: Bytes::new(),
+            is_erased: false,
             announced: Bytes::new(),
             from,
             to,
@@ -105,6 +109,7 @@ impl<F: DiskFile> Events<F> {
             if entry.revision < self.from || !self.keys.contains(&entry.key) {
                 continue;
             }
+            self.is_erased = is_erased(&entry.record);
             let slot = decode_slot(entry.record).map_err(|bad| scan.bad(bad))?;
             return Ok(Some(Event {
                 revision: entry.revision,
@@ -135,6 +140,11 @@ impl<F: DiskFile> Events<F> {
     /// Author of the last event, if it was recorded.
     pub(in crate::store) fn author(&self) -> Option<String> {
         (!self.author.is_empty()).then(|| String::from_utf8_lossy(&self.author).into_owned())
+    }
+
+    /// Returns whether a snapshot has erased the value of the last event. Only a trimmed event can lack it.
+    pub(in crate::store) fn is_erased(&self) -> bool {
+        self.is_erased
     }
 
     fn end(&mut self) {

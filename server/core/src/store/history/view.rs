@@ -285,7 +285,7 @@ impl<F: DiskFile> HistoryView<F> {
     }
 
     /// The events after revision `after` up to `to` that are still in the files, also trimmed ones. They are
-    /// complete from [`HistoryView::first_event`] on.
+    /// complete from [`HistoryView::first_event`] on, except for the values that [`Events::is_erased`] reports.
     pub(in crate::store) fn stored_events(&self, after: Revision, to: Revision) -> Events<F> {
         Events::new(
             self.changed_after(after).into(),

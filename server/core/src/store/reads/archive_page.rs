@@ -1,7 +1,7 @@
 //! One page of the changes of all keys, for an archive.
 //!
 //! The page reads only events. It leaves the lineage of blind puts to the archive, which has the previous record.
-//! So it needs no lookups, and can include trimmed events as long as their files exist.
+//! So it needs no lookups, and can include trimmed events as long as their files have the values.
 
 use std::ops::Bound;
 
@@ -97,6 +97,10 @@ impl ArchiveWanted {
             place.partial += 1;
             let is_new = before > after || place.partial > self.after.partial;
             if is_new || mutant("archive_repeats_part_of_a_revision") {
+                if events.is_erased() && !mutant("archive_takes_erased_values") {
+                    let oldest_kept = history.oldest_kept();
+                    return Err(HistoryError::Compacted { oldest_kept });
+                }
                 let change = self.change(event, events.author());
                 bytes += change.size_bytes();
                 page.changes.push(change);

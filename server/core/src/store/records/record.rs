@@ -4,7 +4,7 @@
 //! offset  size
 //!      0     1  format version (1)
 //!      1     1  flags: 1 deadline present, 2 lineage is Over, 4 deleted, 8 lease present,
-//!                      16 value stored apart, 32 value compressed
+//!                      16 value stored apart, 32 value compressed, 64 value erased
 //!      2     8  mod_revision
 //!     10     8  create_revision            | Over: revision of the first blind put
 //!     18     8  version                    | Over: number of blind puts
@@ -15,6 +15,7 @@
 //! ```
 //! All numbers are little-endian. A tombstone ends after `mod_revision`. From cluster version 2 on, values can be
 //! stored apart in the LSM store and in before-images (`values/`), and compressed in the files of events.
+//! From version 5 on, a file of history can have erased values (`history/erasing.rs`).
 
 use bytes::{Buf, BufMut, Bytes};
 use raftkv_protocol::backup_file::rows::{
@@ -27,6 +28,9 @@ use crate::store::compression::decompress;
 
 /// Size of an encoded [`ValueRef`].
 pub(in crate::store) const REFERENCE_BYTES: usize = 12;
+
+/// The record has zeros in the place of its value.
+const FLAG_ERASED: u8 = 64;
 
 /// Lineage of a record: its `create_revision` and version, or how to compute them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -330,6 +334,10 @@ fn is_apart(encoded: &[u8]) -> bool {
     encoded.get(1).is_some_and(|flags| flags & FLAG_APART != 0)
 }
 
+pub(in crate::store) fn is_erased(encoded: &[u8]) -> bool {
+    encoded.get(1).is_some_and(|flags| flags & FLAG_ERASED != 0)
+}
+
 impl Slot {
     /// The key's state after adding this newer layer to `beneath`. If `beneath` already includes this layer,
     /// the state does not change.
@@ -492,6 +500,11 @@ impl SlotRef<'_> {
         without_value.encode_with(FLAG_APART, out);
         out.put_u64_le(reference.number);
         out.put_u32_le(reference.bytes);
+    }
+
+    /// Like [`SlotRef::encode`] for a live record whose value consists of filler bytes.
+    pub(in crate::store) fn encode_erased(&self, out: &mut impl BufMut) {
+        self.encode_with(FLAG_ERASED, out);
     }
 
     fn encode_with(&self, value_flag: u8, out: &mut impl BufMut) {

@@ -25,9 +25,9 @@ const FILES_OF_MEMTABLE: u32 = 2;
 /// this memtable and all older ones, and the receiver has a shorter history. For this reason the newest files
 /// are sent first.
 ///
-/// A snapshot has no value that a trim has made unreadable (R121). It also omits the oldest retained change, if that
-/// ends a memtable, in two cases: a client has compacted history there, or the values that it replaced are freed
-/// (`values/`). Older builds would take those for damage.
+/// From cluster version 5 on, a snapshot has no value that a trim has made unreadable (R121). Each snapshot omits the
+/// oldest retained change, if that ends a memtable, in two cases: a client has compacted history there, or the values
+/// that it replaced are freed (`values/`). Older builds would take those for damage.
 pub struct Source<V, F> {
     view: V,
     /// Before-images and events of each memtable, newest first.
@@ -225,7 +225,11 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         match emptied {
             Some(bytes) => body.copy_from_slice(&bytes[offset as usize..][..length as usize]),
             None => {
-                if let Err(error) = file.read_kept(offset, &mut body, self.flush_metadata.oldest_kept) {
+                let read = match self.flush_metadata.rules().erases_history {
+                    true => file.read_kept(offset, &mut body, self.flush_metadata.oldest_kept),
+                    false => file.read(offset, &mut body),
+                };
+                if let Err(error) = read {
                     // The file was valid when it was verified, and its first chunks are already sent; only a
                     // new snapshot can omit it.
                     self.damage = Some(error);

@@ -6,8 +6,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use proptest::prelude::*;
+use raftkv_protocol::archive::{ChangeCursor, ChangePage, Moment, Source};
 use raftkv_protocol::{
-    Command, Condition, Lifetime, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Op, Previous, Revision, Shape, Txn,
+    ClusterId, ClusterVersion, Command, Condition, HistoryEpoch, Lifetime, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Op,
+    Previous, Revision, Shape, Txn,
 };
 
 use super::rig::{Applier, delete, put};
@@ -15,7 +17,7 @@ use crate::disk::SimulatedDisk;
 use crate::store::base::{
     Base, BaseConfig, BaseView, Collection, CompactionStep, LsmBase, TwinBase, TwinView, VALUES,
 };
-use crate::store::history::{Direction, History, KeyRange, Past};
+use crate::store::history::{Direction, History, HistoryError, KeyRange, Past};
 use crate::store::records::reading::record_of_row;
 use crate::store::records::rows;
 use crate::store::snapshot::TwinStores;
@@ -23,8 +25,8 @@ use crate::store::snapshot::tests::tight::difference;
 use crate::store::snapshot::{Contents, Position, Received, Receiver, Stores, Taken, positions_of};
 use crate::store::values::{freed_at, replaced_in};
 use crate::store::{
-    LazyRecord, MemtableNumber, MigrationStep, PageAt, PageWanted, State, Store, StoreConfig, StoreNumber,
-    Tables, Value, ValueMigration, read_page,
+    HistoryQuery, HistoryWanted, LazyRecord, MemtableNumber, MigrationStep, PageAt, PageWanted, State, Store,
+    StoreConfig, StoreNumber, Tables, Value, ValueMigration, read_page,
 };
 use crate::watch::{Reader, Records};
 
@@ -327,14 +329,12 @@ fn the_oldest_change_loses_its_large_previous_values_and_keeps_its_event() {
 
 #[test]
 fn a_snapshot_has_no_value_that_a_compaction_has_made_unreadable() {
-    // Each bit of `flushes` flushes after one of the writes. Values are in their records until the raise.
-    for (flushes, is_raised) in (0..16).flat_map(|flushes| [(flushes, false), (flushes, true)]) {
+    // Each bit of `flushes` flushes after one of the writes. Only the longer secret is stored apart.
+    for (flushes, secret) in (0..16).flat_map(|flushes| [(flushes, "S#!"), (flushes, "SECRET")]) {
         let (mut applier, mut then) = (Applier::with_memtables(0), BTreeMap::new());
-        if is_raised {
-            applier.raise_version();
-        }
+        applier.raise_version();
         let mut state = Map::new();
-        for (at, (key, value)) in [(0, "SECRET"), (0, "kept"), (1, "other"), (0, "last")]
+        for (at, (key, value)) in [(0, secret), (0, "kept"), (1, "other"), (0, "last")]
             .into_iter()
             .enumerate()
         {
@@ -364,12 +364,72 @@ fn a_snapshot_has_no_value_that_a_compaction_has_made_unreadable() {
                 .windows(text.len())
                 .any(|found| found == text.as_bytes())
         };
-        assert!(has("kept") && !has("SECRET"), "{flushes:04b}, {is_raised}");
+        assert!(has("kept") && !has(secret), "{flushes:04b}, {secret}");
         let past = Past::new(&received.history, applier.hold(), Revision(5));
         let kept = past.record_at(&[0], oldest).unwrap().unwrap();
         assert_eq!((kept.value, kept.version), ("kept".into(), 2));
         check_snapshot(&applier, &then);
     }
+}
+
+#[test]
+fn an_archive_gets_no_erased_value() {
+    let (zeros, secret): (&[u8], &[u8]) = (&[0; 8], b"secret");
+    for version in [ClusterVersion::V4, ClusterVersion::V5] {
+        let mut applier = Applier::with_memtables(0);
+        applier.raise_to(version);
+        for (key, value) in [
+            (b"a", secret),
+            (b"a", zeros),
+            (b"b", zeros),
+            (b"c", zeros),
+            (b"d", zeros),
+        ] {
+            applier.apply(0, &put(key, value, Condition::Always, None));
+        }
+        let oldest = Revision(5);
+        applier.apply(0, &Command::KeepHistoryFrom { oldest });
+        flush(&mut applier);
+        let received = receive(&applier, |_| {});
+        let values_after = |revision| archived_values(&applier, &received.history, Revision(revision));
+        assert_eq!(values_after(2).unwrap(), [zeros; 4], "trimmed, but not replaced");
+        match (version, values_after(1)) {
+            (ClusterVersion::V4, Ok(values)) => assert_eq!(values, [secret, zeros, zeros, zeros, zeros]),
+            (ClusterVersion::V5, Err(HistoryError::Compacted { oldest_kept })) => {
+                assert_eq!(oldest_kept, oldest)
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// The values that an archive at revision `after` gets from `history`.
+fn archived_values(
+    applier: &Applier,
+    history: &History<SimulatedDisk>,
+    after: Revision,
+) -> Result<Vec<Bytes>, HistoryError> {
+    let source = Source {
+        cluster: ClusterId(1),
+        epoch: HistoryEpoch(1),
+    };
+    let now = Moment {
+        time_us: 0,
+        log_time_us: 0,
+    };
+    let (store, mut next, mut values) = (&applier.store, ChangeCursor::after(after), Vec::new());
+    while next.revision < store.revision() {
+        let wanted = HistoryWanted {
+            query: HistoryQuery::Archive(Box::new(store.archive_wanted((source, next), (None, false), now))),
+            to: store.revision(),
+            oldest_kept: store.oldest_kept(),
+            max_items: u32::MAX,
+        };
+        let page = ChangePage::decode(&wanted.read(&applier.hold(), history)?.archived).unwrap();
+        values.extend(page.changes.into_iter().map(|change| change.put.unwrap().value));
+        next = page.next;
+    }
+    Ok(values)
 }
 
 #[test]
