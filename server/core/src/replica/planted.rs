@@ -458,6 +458,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a node that was reserved as a learner becomes a voter without a request",
     ),
     (
+        "damaged_node_ignores_a_deadline",
+        "a damaged node keeps an expired snapshot view, so its timer is always due",
+    ),
+    (
         "diff_loses_a_key_between_pages",
         "a diff leaves out the key that did not fit into a page",
     ),

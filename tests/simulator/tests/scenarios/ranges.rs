@@ -137,6 +137,22 @@ fn states_are_kept_for_few_listings_and_for_a_minute() {
 }
 
 #[test]
+fn a_damaged_node_drops_an_expired_state() {
+    let mut cluster = filled(3);
+    let range = RangeRequest {
+        limit: Some(4),
+        ..all()
+    };
+    read(&mut cluster, 0, range);
+    cluster.isolate(0);
+    cluster.damage_state(0);
+    assert_eq!(cluster.kept_states(0), 1);
+    cluster.run_for(Duration::from_secs(61));
+    assert!(cluster.node(0).is_state_damaged());
+    assert_eq!(cluster.kept_states(0), 0);
+}
+
+#[test]
 fn listing_whose_state_was_given_up_says_so_and_names_the_oldest_that_is_kept() {
     let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 7);
     (0..3).for_each(|machine| cluster.start(machine));

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use raftkv_protocol::{Answer, Cursor, ErrorCode, Failure, RangePage, ReadBasis, Response, UsageEntry};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 
 use self::turns::Turns;
 use super::consistency::ReadConsistency;
@@ -198,7 +198,6 @@ impl Ranges {
         if core.space.is_low() {
             self.release_kept_states(out);
         }
-        self.kept.poll(now, out);
         while !core.store.is_within_entry()
             && let Some(read) = self.next_for_disk(core.config.page_readers)
         {
@@ -475,8 +474,10 @@ impl Ranges {
         None
     }
 
-    /// Ends the pages that have timed out.
+    /// Ends the pages and the kept snapshot views that have timed out.
     pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        planted!("damaged_node_ignores_a_deadline" if core.is_damaged => return);
+        self.kept.poll(now, out);
         for read in self.take_expired(now) {
             let message = "this node did not finish the listing in time: its disk is slow or busy with other \
                 reads, or the range contains many deleted keys. Nothing was changed; retry, or read a \

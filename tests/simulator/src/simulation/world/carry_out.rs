@@ -20,6 +20,9 @@ use super::{Arrival, Happening, LogRequest, ProcessId, World};
 use crate::simulation::random::mix_bytes;
 use crate::simulation::trace::Traced;
 
+/// A node may ask for another poll at once, but not so often.
+const MOST_OVERDUE_POLLS: u32 = 1000;
+
 impl World {
     pub(super) fn poll(&mut self, id: ProcessId) {
         let machine = &mut self.machines[id.slot];
@@ -46,6 +49,14 @@ impl World {
         let longest = Duration::from_micros(2 * self.scenario.plan.raft.heartbeat_interval_us);
         if process.timer_wrongly_restarted(&outputs, local, longest) {
             let what = "a vote request that it refused restarted its election timer".to_owned();
+            self.observer.violate("I20", Some(id.slot), what);
+        }
+        process.overdue_polls = match process.node.next_deadline() <= local {
+            true => process.overdue_polls + 1,
+            false => 0,
+        };
+        if process.overdue_polls == MOST_OVERDUE_POLLS {
+            let what = "it is in a busy loop: its polls leave a deadline due".to_owned();
             self.observer.violate("I20", Some(id.slot), what);
         }
         self.check_poll_is_complete(id);

@@ -89,6 +89,8 @@ pub(super) struct Process {
     pub(super) is_mark_arranged: bool,
     pub(super) is_poll_arranged: bool,
     pub(super) timer_at: Option<Micros>,
+    /// Number of consecutive polls after which the deadline of the node was still due.
+    pub(super) overdue_polls: u32,
     pub(super) waiting: BTreeMap<Token, Waiting>,
     /// Forwarded requests without a result yet.
     pub(super) forwards: BTreeSet<Token>,
@@ -139,6 +141,7 @@ impl Process {
             is_mark_arranged: false,
             is_poll_arranged: false,
             timer_at: None,
+            overdue_polls: 0,
             waiting: BTreeMap::new(),
             forwards: BTreeSet::new(),
             next_token: 1,
