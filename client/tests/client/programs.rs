@@ -6,10 +6,12 @@
 )]
 
 use std::process::{Output, Stdio};
+use std::sync::OnceLock;
 
 use crate::fake_server::{Act, FakeServer, member, put_at};
 use raftkv_protocol::{
-    Answer, Command, ErrorCode, Failure, Force, MemberCommand, NodeName, Request, decode_command,
+    Answer, ClusterVersion, Command, ErrorCode, Failure, Force, MemberCommand, NodeInfo, NodeName, Request,
+    RoleName, decode_command,
 };
 
 async fn run(program: &str, endpoints: &str, line: &[&str]) -> Output {
@@ -74,6 +76,35 @@ fn change(command: &MemberCommand) -> Result<Answer, Failure> {
             Ok(Answer::Members(vec![learner]))
         }
     }
+}
+
+/// Only a ready node knows whether it has users, and so whether to warn of its open ports.
+#[tokio::test]
+async fn status_has_the_warnings_of_a_node_that_becomes_ready_between_two_answers() {
+    static NODE: OnceLock<FakeServer> = OnceLock::new();
+    let mut warnings = Vec::new();
+    let node = FakeServer::start(move |request| {
+        let outcome = match request.request.as_ref().unwrap() {
+            Request::NodeInfo => {
+                let mut info = NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V1);
+                info.warnings = std::mem::replace(&mut warnings, vec!["the ports are open".to_owned()]);
+                NODE.get().unwrap().set_status(|status| status.ready = true);
+                Ok(Answer::NodeInfo(info))
+            }
+            _ => Err(Failure::new(ErrorCode::PermissionDenied, "no rate limits")),
+        };
+        vec![Act::Answer(request.id, outcome)]
+    })
+    .await;
+    let node = NODE.get_or_init(|| node);
+    node.set_status(|status| {
+        status.members = vec![member("fake", node.address())];
+        (status.role, status.ready) = (RoleName::Leader, false);
+    });
+    let output = kvctl(&node.address().to_string(), &["status", "--wait", "20s"]).await;
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(0), "{said}");
+    assert!(said.contains("warning: fake: the ports are open"), "{said}");
 }
 
 #[tokio::test]

@@ -212,8 +212,8 @@ fn refusal(found: &[Found]) -> Option<Error> {
 /// Asks the nodes at all of these addresses in parallel.
 async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result<Vec<Found>, Error> {
     let both = |client: Client| async move {
-        // The status comes last: it teaches the client other members, which could then answer for this node.
-        let both = async { Ok((client.node_info().await?, client.status().await?)) };
+        // The status comes first, because a node that is not ready yet does not know all its warnings.
+        let both = async { Ok((client.status().await?, client.node_info().await?)) };
         let answer = tokio::time::timeout(limit, both).await;
         answer.unwrap_or(Err(Error::TimedOut { after: limit }))
     };
@@ -231,10 +231,10 @@ async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result
             first.1 = answer;
         }
     }
-    let found = |(address, answer): (_, Result<(NodeInfo, _), _>)| Found {
+    let found = |(address, answer): (_, Result<(_, NodeInfo), _>)| Found {
         address,
-        info: answer.as_ref().ok().map(|(info, _)| info.clone()),
-        outcome: answer.map(|(_, status)| status),
+        info: answer.as_ref().ok().map(|(_, info)| info.clone()),
+        outcome: answer.map(|(status, _)| status),
     };
     Ok(answers.into_iter().map(found).collect())
 }
