@@ -167,8 +167,13 @@ impl Member {
 
     /// A second process on a copy of this node's disk.
     pub(super) fn copy(&self, seed: u64, now: Time) -> Member {
+        self.on_disk(self.disk().clone(), seed, now)
+    }
+
+    /// A second process of this node on another disk.
+    pub(super) fn on_disk(&self, disk: Durable, seed: u64, now: Time) -> Member {
         Member {
-            node: Node::start(self.raft().id().0, &self.config, self.disk().clone(), seed, now),
+            node: Node::start(self.raft().id().0, &self.config, disk, seed, now),
             config: self.config.clone(),
             is_slow: false,
             is_older: false,

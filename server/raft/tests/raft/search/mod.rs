@@ -7,6 +7,7 @@
 //! random.rs      the random search: an adversary's moves
 //! cluster.rs     its nodes, clocks and links, and the oracle for leader leases
 //! older_disks.rs nodes that return with an older copy of their disk
+//! fork.rs        all nodes but one return with older copies
 //! liveness.rs    the recovery at the end of each run
 //! exhaustive.rs  the exhaustive search
 //! scenarios.rs   its scenarios
@@ -21,6 +22,7 @@
 
 mod cluster;
 mod exhaustive;
+mod fork;
 mod history;
 mod liveness;
 mod member;

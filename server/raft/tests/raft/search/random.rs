@@ -8,6 +8,7 @@ use fastrand::Rng;
 use raftkv_raft::{ChangeChecks, Config, Configuration, LeaderLeases, NodeId};
 
 use super::cluster::{Cluster, DRIFT_PPM, Totals};
+use super::fork::Fork;
 use super::liveness;
 use super::member::{Input, Member, Packet, founders, node_id};
 use super::older_disks::OlderDisks;
@@ -80,6 +81,7 @@ pub(super) fn run(seed: u64, is_traced: bool) -> Totals {
     let mut adversary = Adversary::new(seed);
     adversary.cluster.is_traced = is_traced;
     let mut older_disks = (seed % 4 == 1).then(|| OlderDisks::new(seed));
+    let mut fork = (seed % 4 == 2).then(|| Fork::new(seed));
     for _ in 0..MOVES {
         let chosen = adversary.cluster.rng.usize(..adversary.moves.len());
         adversary.moves[chosen](&mut adversary);
@@ -87,6 +89,9 @@ pub(super) fn run(seed: u64, is_traced: bool) -> Totals {
         adversary.interrogate();
         if let Some(older_disks) = &mut older_disks {
             older_disks.act(&mut adversary.cluster);
+        }
+        if let Some(fork) = &mut fork {
+            fork.act(&adversary.cluster);
         }
     }
     // The recovery takes as long as the rest of the run.
