@@ -396,6 +396,11 @@ impl Connection {
         }
     }
 
+    /// Returns the number of received bytes that [`Connection::next_response`] has not taken.
+    pub(crate) fn buffered_bytes(&self) -> usize {
+        self.incoming.len()
+    }
+
     /// Returns the next complete answer. Its value is a slice of the read buffer, so copy it if you keep it.
     ///
     /// # Errors

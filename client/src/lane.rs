@@ -41,6 +41,7 @@ struct NobodyCalls;
 
 /// Request that was sent.
 struct Sent {
+    at: Instant,
     deadline: Instant,
     answer: oneshot::Sender<Delivery>,
 }
@@ -64,8 +65,10 @@ struct Lane {
     /// Lower limit of the deadlines of all waiting and sent requests. Answers do not update it: most requests
     /// are answered long before their deadline, so searching all of them once per time-out is enough.
     next_deadline: Option<Instant>,
-    /// Time since when the server owes an answer and has sent nothing; `None` if it owes no answer.
+    /// Time since when the server owes an answer and has completed none; `None` if it owes no answer.
     silent_since: Option<Instant>,
+    /// Time of the last bytes that did not complete an answer.
+    part_received_at: Option<Instant>,
     /// Earliest time of the next connection attempt.
     not_before: Instant,
     backoff: Backoff,
@@ -82,6 +85,7 @@ impl Lane {
             watches: Watches::new(),
             next_deadline: None,
             silent_since: None,
+            part_received_at: None,
             not_before: Instant::now(),
             backoff: Backoff::new(RECONNECT_FIRST, RECONNECT_LONGEST),
         }
@@ -208,10 +212,15 @@ impl Lane {
                 return Ok(error);
             }
             let (deadline, has_room) = (self.next_deadline, self.has_room());
+            let buffered = connection.buffered_bytes();
             tokio::select! {
                 moved = connection.drive() => {
+                    let has_received = connection.buffered_bytes() > buffered;
                     if let Err(error) = moved.and_then(|()| self.hand_out(&mut connection)) {
                         return Ok(error);
+                    }
+                    if has_received && connection.buffered_bytes() > 0 {
+                        self.part_received_at = Some(Instant::now());
                     }
                 }
                 gathered = self.gather(), if has_room => gathered?,
@@ -257,6 +266,7 @@ impl Lane {
                 }
             };
             let sent = Sent {
+                at: now,
                 deadline: call.deadline,
                 answer,
             };
@@ -319,7 +329,13 @@ impl Lane {
         }
         let expired = self.in_flight.remove_where(|sent| sent.deadline <= now);
         let limit = self.dialling.silence.connection;
-        let is_over = !expired.is_empty() && self.silent_since.is_some_and(|since| now - since >= limit);
+        // A large answer can take long on a slow link. It may do so while its request can still be waiting.
+        let is_arriving = |since: Instant| {
+            self.part_received_at.is_some_and(|at| now - at < limit)
+                && self.in_flight.iter().any(|sent| sent.at <= since)
+        };
+        let is_silent = |since: Instant| now - since >= limit && !is_arriving(since);
+        let is_over = !expired.is_empty() && self.silent_since.is_some_and(is_silent);
         for sent in expired {
             deliver(sent.answer, Err(Undelivered::ExpiredSent));
         }
@@ -420,6 +436,38 @@ mod tests {
         // The resolver answers only after the call has failed.
         let resolved = timeout(PATIENCE, lane.meanwhile(delivery, overdue)).await;
         assert!(matches!(resolved, Ok(Ok(Ok(Err(Undelivered::NotSent(_)))))));
+    }
+
+    /// Returns the number of connections after the first request has received a part of its answer for some time.
+    async fn connections_after_a_slow_answer(time_out: Duration) -> usize {
+        // The frame header announces a body of 1 MiB. Each further request brings one byte of it.
+        let mut header = Some(&[0, 0, 0x10, 0, 0, 0, 0, 0][..]);
+        let server = FakeServer::start(move |_| vec![Act::Raw(header.take().unwrap_or(&[0]).into())]).await;
+        let silence = Silence::default();
+        let client = Client::new(
+            &[server.address().clone()],
+            dialling(silence),
+            crate::client::Attempts::default(),
+            Duration::from_millis(100),
+            Writes::AtMostOnce,
+        );
+        let first = client.with_timeout(time_out);
+        tokio::spawn(async move { first.set("key", "value").await });
+        let end = Instant::now() + silence.connection * 2;
+        while Instant::now() < end {
+            client.set("key", "value").await.unwrap_err();
+        }
+        server.seen().connections
+    }
+
+    #[tokio::test]
+    async fn a_slow_answer_keeps_its_connection_only_while_its_request_waits() {
+        let (awaited, expired) = tokio::join!(
+            connections_after_a_slow_answer(PATIENCE),
+            connections_after_a_slow_answer(Duration::from_secs(1))
+        );
+        assert_eq!(awaited, 1);
+        assert!(expired > 1);
     }
 
     #[tokio::test]
