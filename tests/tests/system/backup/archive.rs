@@ -7,6 +7,7 @@ mod leases;
 mod logged;
 mod mistakes;
 mod mock;
+mod slow_link;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -1,5 +1,8 @@
 //! The requests of an archiver to its cluster.
 
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
 use bytes::Bytes;
 use raftkv_client::{Backup, Client, Error};
 use raftkv_protocol::archive::{ChangesRequest, Source};
@@ -36,15 +39,33 @@ pub(super) trait Cluster {
 #[derive(Debug)]
 pub(super) struct Nodes {
     client: Client,
-    for_backups: Client,
+    /// A client with a long time-out, and with connections of its own.
+    patient: Client,
+    timeout: Duration,
+    /// Whether the last page of changes has taken half of the time-out or more.
+    is_slow: Cell<bool>,
 }
 
 impl Nodes {
     pub(super) fn new(options: &Options) -> Result<Nodes, Error> {
         Ok(Nodes {
             client: options.lasting_client()?,
-            for_backups: options.client_with_time(backup::LEAST_TIMEOUT)?,
+            patient: options.client_with_time(backup::LEAST_TIMEOUT)?,
+            timeout: options.timeout,
+            is_slow: Cell::new(false),
         })
+    }
+
+    /// Reads a page of changes. A page that is too large for the link would otherwise time out in every attempt.
+    async fn page<T>(&self, read: impl AsyncFnOnce(&Client) -> T) -> T {
+        let client = match self.is_slow.get() {
+            true => &self.patient,
+            false => &self.client,
+        };
+        let begun = Instant::now();
+        let page = read(client).await;
+        self.is_slow.set(begun.elapsed() >= self.timeout / 2);
+        page
     }
 }
 
@@ -52,15 +73,17 @@ impl Cluster for Nodes {
     type Backup = Backup;
 
     async fn changes(&self, request: ChangesRequest) -> Result<OwnedPage, Error> {
-        self.client.archive_changes(request).await
+        self.page(async |client| client.archive_changes(request).await)
+            .await
     }
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
-        self.client.archive_changes_of_any(request).await
+        self.page(async |client| client.archive_changes_of_any(request).await)
+            .await
     }
 
     async fn begin_backup(&self, source: Source) -> Result<Backup, Error> {
-        self.for_backups.archive_backup(source).await
+        self.patient.archive_backup(source).await
     }
 
     async fn piece(&self, backup: &mut Backup) -> Result<Option<Bytes>, Error> {
