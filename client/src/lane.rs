@@ -415,6 +415,16 @@ mod tests {
         }
     }
 
+    fn client_at(address: &Address, silence: Silence, time_out: Duration) -> Client {
+        Client::new(
+            std::slice::from_ref(address),
+            dialling(silence),
+            crate::client::Attempts::default(),
+            time_out,
+            Writes::AtMostOnce,
+        )
+    }
+
     #[tokio::test]
     async fn calls_do_not_wait_for_a_slow_resolver_so_that_another_server_is_tried() {
         let silence = Silence {
@@ -444,13 +454,7 @@ mod tests {
         let mut header = Some(&[0, 0, 0x10, 0, 0, 0, 0, 0][..]);
         let server = FakeServer::start(move |_| vec![Act::Raw(header.take().unwrap_or(&[0]).into())]).await;
         let silence = Silence::default();
-        let client = Client::new(
-            &[server.address().clone()],
-            dialling(silence),
-            crate::client::Attempts::default(),
-            Duration::from_millis(100),
-            Writes::AtMostOnce,
-        );
+        let client = client_at(server.address(), silence, Duration::from_millis(100));
         let first = client.with_timeout(time_out);
         tokio::spawn(async move { first.set("key", "value").await });
         let end = Instant::now() + silence.connection * 2;
@@ -479,13 +483,7 @@ mod tests {
             status: Duration::from_millis(50),
             ..Silence::default()
         };
-        let client = Client::new(
-            &[forwarder.address().clone()],
-            dialling(silence),
-            crate::client::Attempts::default(),
-            Duration::from_millis(200),
-            Writes::AtMostOnce,
-        );
+        let client = client_at(forwarder.address(), silence, Duration::from_millis(200));
         for _ in 0..2 {
             let answered = async { while client.set("key", "value").await.is_err() {} };
             timeout(PATIENCE, answered).await.unwrap();
