@@ -60,6 +60,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower that has cut its log follows a leader that lacks its committed entries (R19)",
     ),
     (
+        "ack_up_to_the_own_commit",
+        "a follower acknowledges its committed entries to a leader that has others in their place (R23)",
+    ),
+    (
         "commit_beyond_the_log_ignored",
         "a node keeps voting after a leader has shown that it has lost acknowledged entries (R99)",
     ),

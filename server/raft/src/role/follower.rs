@@ -19,7 +19,8 @@ pub(crate) struct Follower {
     /// Time of the leader's last message, which makes this node ignore vote requests. Forgotten when the
     /// connection is reset.
     heard: Option<Time>,
-    /// Last entry that is known to equal the leader's, by its appends in this term.
+    /// Last entry that is known to equal the leader's, by its appends in this term. The own commit index proves
+    /// nothing: a leader that older copies have elected can have other entries there (R23, R109).
     verified: Option<Index>,
     /// Greatest commit index that this leader has sent.
     leader_commit: Option<Index>,
@@ -116,8 +117,8 @@ impl Follower {
         planted!("X06_every_append_truncates" => let append = planted::overwrite(shared, append));
         take_in(shared, append.entries);
         self.leader_commit = self.leader_commit.max(Some(append.commit));
-        // Entries up to the commit index are identical in the log of every leader (R17).
-        self.verified = self.verified.max(Some(verified.max(shared.commit())));
+        self.verified = self.verified.max(Some(verified));
+        planted!("ack_up_to_the_own_commit" => self.verified = self.verified.max(Some(shared.commit())));
         planted!("X07_commit_up_to_own_last" => shared.commit_to(append.commit));
         self.advance_commit(shared);
         self.owed = Some(session);
@@ -209,7 +210,7 @@ impl Follower {
             mark("snapshot of what the log holds refused");
             self.leader_commit = self.leader_commit.max(Some(last.index));
         }
-        self.verified = self.verified.max(Some(last.index.max(shared.commit())));
+        self.verified = self.verified.max(Some(last.index));
         self.advance_commit(shared);
         self.owed = Some(offer.session);
         planted!("X10_ack_of_duplicate_before_durable" => self.ack_at_once(shared));

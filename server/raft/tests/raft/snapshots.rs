@@ -453,6 +453,20 @@ fn r19_leader_of_another_history_below_the_base_halts() {
     }
 }
 
+/// The leader of term 4 may lack the entries 3 and 4, and count an acknowledgement of them for its own.
+#[test]
+fn r23_committed_entries_are_acknowledged_only_as_far_as_the_leader_has_shown_them() {
+    let follower = || {
+        let disk = Durable::bootstrapped(voters(3)).with_terms(&[1, 1, 1]);
+        Lone::with(disk.committed(4).at_term(4))
+    };
+    let old = append(id(2, 1), 2, Vec::new());
+    assert_eq!(messages(follower().hear(2, 4, old)), [accepted(2)]);
+    let mut node = follower();
+    assert_eq!(part(&mut node, 2, 4, id(2, 1)), SnapshotVerdict::Held);
+    assert_eq!(messages(node.sends()), [accepted(2)]);
+}
+
 #[test]
 fn r53_snapshot_of_an_older_term_is_refused_with_ours() {
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).at_term(5));

@@ -1,8 +1,7 @@
 //! All nodes but one return with older copies of their disks, and begin another history (R19, R109).
 //!
 //! The remaining node is the witness. Where it has committed an entry and the new leader has one of its own, the witness
-//! must neither accept an append that names that entry, nor serve a read at it. All these nodes are copies, so the
-//! cluster is unaffected.
+//! must neither acknowledge that entry, nor serve a read at it. All these nodes are copies, so the cluster is unaffected.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -75,14 +74,15 @@ impl Fork {
                 },
             };
             let is_foreign = |id: EntryId| node == witness && id.index <= committed && id.term > forgotten;
-            let contradicts = named_entries(&input).into_iter().any(is_foreign);
             let out = members[node].step(now, input);
-            let accepts =
-                |packet: &Rc<Packet>| matches!(packet.message(), Some(Message::AppendAccepted { .. }));
-            assert!(
-                !contradicts || !out.sent.iter().any(accepts),
-                "R19: n{node} accepts an append of another history"
-            );
+            for packet in &out.sent {
+                if let Some(&Message::AppendAccepted { matched, .. }) = packet.message() {
+                    assert!(
+                        !members[candidate].disk().id_at(matched).is_some_and(is_foreign),
+                        "R23: n{node} acknowledges entry {matched} of another history"
+                    );
+                }
+            }
             for read in &out.reads {
                 if let &ReadOutcome::Confirmed { index, .. } = read {
                     assert!(
@@ -93,18 +93,5 @@ impl Fork {
             }
             wire.extend(out.sent);
         }
-    }
-}
-
-/// The entries that an append carries or continues.
-fn named_entries(input: &Input) -> Vec<EntryId> {
-    let Input::Receive(packet) = input else {
-        return Vec::new();
-    };
-    match packet.message() {
-        Some(Message::Append { prev, entries, .. }) => {
-            entries.iter().map(|entry| entry.id).chain([*prev]).collect()
-        }
-        _ => Vec::new(),
     }
 }

@@ -18,6 +18,7 @@ const HARMLESS: &str = "X15_change_before_own_term_commit";
 /// Marks that no run reaches.
 const NOT_REACHED: &[&str] = &[
     // Caused only by faulty peers.
+    "ack beyond the log dropped",
     "early hand-over ignored",
     "malformed append dropped",
     "message for another node or garbage dropped",
