@@ -82,7 +82,6 @@ where
         unlisted.retain(|endpoint| !names.contains_key(endpoint));
         let with_name = |client: Client| {
             let answer = ask(client.clone());
-            // The status comes last: it teaches the client other members, which could then answer for this node.
             async move { Ok((answer.await?, client.status().await?.name.to_string())) }
         };
         for (address, outcome) in ask_each(options, unlisted, with_name).await? {
