@@ -104,6 +104,11 @@ fn draw_plan(seed: u64, profile: &Profile) -> Plan {
         _ => Ending::Settled,
     };
     plan.ending = profile.ending.unwrap_or(plan.ending);
+    if plan.ending == Ending::Calm {
+        // Work that takes five seconds is a fault, and the leader hands over. A trim can remove hundreds of files.
+        plan.store.scan_us = plan.store.scan_us.min(100_000);
+        plan.store.seal_us = plan.store.seal_us.min(1_000);
+    }
     plan.buggify = profile.has(Part::Buggify, !matches!(style, Style::Calm) && rng.bool());
     draw_optional_parts(&mut plan, profile);
     plan
