@@ -1,6 +1,6 @@
 //! Removes the head of the log, by whole segments.
 
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{EntryId, HardState, Index};
 
 use super::append::Log;
@@ -21,10 +21,10 @@ impl<D: Disk> Log<D> {
     /// When the disk fails; after that the log refuses all calls.
     ///
     /// # Panics
-    /// When `keep_from` is after the commit index, because such entries can still be truncated.
+    /// When an entry before `keep_from` is not committed, because it can still be truncated.
     pub fn compact(&mut self, keep_from: Index) -> Result<(), LogError> {
         assert!(
-            keep_from <= self.hard_state.commit,
+            keep_from <= self.hard_state.commit.next(),
             "entries from {keep_from} on are to be kept, but the commit index is {}",
             self.hard_state.commit
         );
@@ -44,7 +44,9 @@ impl<D: Disk> Log<D> {
     /// As for [`Log::compact`].
     pub fn cut_after(&mut self, keep_from: Index) -> Result<Option<EntryId>, LogError> {
         let before = self.base();
-        self.compact(keep_from.min(self.hard_state.commit))?;
+        let kept = self.hard_state.commit.next();
+        planted!("last_committed_entry_never_cut" => let kept = self.hard_state.commit);
+        self.compact(keep_from.min(kept))?;
         let base = self.base();
         Ok((base != before).then_some(base))
     }

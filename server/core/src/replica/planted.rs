@@ -280,6 +280,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a memtable is freed before it is flushed",
     ),
     (
+        "last_committed_entry_never_cut",
+        "a damaged segment that ends at the commit index stays, and followers wait for it forever (R48)",
+    ),
+    (
+        "cut_waits_for_an_unstored_commit",
+        "the cut of a damaged segment waits for a commit index that no write stores (R48)",
+    ),
+    (
         "damaged_log_cut_before_its_flush",
         "a running node cuts a damaged segment without waiting for the flush of its entries (R48)",
     ),

@@ -106,6 +106,22 @@ fn r48_a_damaged_segment_is_cut_after_its_flush() {
 }
 
 #[test]
+fn r48_the_commit_index_is_stored_for_the_cut_of_a_damaged_segment() {
+    let mut cluster = Cluster::ready(7);
+    write_many(&mut cluster, &[0], 100);
+    // This entry changes nothing, so a restart does not need its commit index.
+    cluster.call(0, put_if("key0", "no", Condition::Absent));
+    cluster.run_for(Duration::from_millis(500));
+    let through = cluster.node(0).raft().unwrap().commit();
+    assert!(cluster.stored_commit(0).unwrap() < through);
+    let mut damage = cluster.damage_first_segment(0);
+    damage.through = through;
+    cluster.damage_log(0, damage);
+    cluster.run_for(Duration::from_millis(1500));
+    assert_eq!(cluster.stored_commit(0), Some(through));
+}
+
+#[test]
 fn flushed_records_are_read_back_and_the_log_is_cut_after_them() {
     let mut cluster = ready();
     write_many(&mut cluster, &[0, 1, 2], 100);

@@ -129,7 +129,7 @@ impl Story {
         // on.
         self.sync()?;
         let commit = self.model.hard_state.commit.get();
-        let keep_from = index(self.rng.u64(1..=commit));
+        let keep_from = index(self.rng.u64(1..=commit + 1));
         self.log().compact(keep_from)
     }
 

@@ -113,6 +113,25 @@ fn r47_a_look_at_all_entries_finds_what_rotted_since_the_start() {
     );
 }
 
+/// A leader commits nothing more while its followers wait for the cut of a damaged segment.
+#[test]
+fn r48_a_segment_that_ends_at_the_commit_index_is_cut() {
+    let disk = SimulatedDisk::new(1);
+    let (mut model, mut log) = (Model::new(), create(&disk));
+    // Each of these writes fills a segment.
+    for _ in 0..3 {
+        log.append(&[model.commands(1, 20_000)]).unwrap();
+        log.sync().unwrap();
+    }
+    log.append(&[model.write(hard_state(1, 3), None, Vec::new())])
+        .unwrap();
+    log.sync().unwrap();
+    assert_eq!(log.cut_after(index(5)).unwrap(), Some(id(1, 3)));
+    drop(log);
+    disk.power_lost();
+    assert_eq!(entries(&open(&disk).log), model.entries[3..]);
+}
+
 #[test]
 fn r48_a_damaged_or_missing_segment_is_cut_only_if_the_state_has_all_its_entries() {
     let (disk, mut model) = proven_log(3);

@@ -39,6 +39,7 @@ impl Formed {
 
     /// Plans the cut of a damaged segment. Returns `false` if no cut can remove the damage.
     pub(in crate::replica) fn log_damaged(&mut self, damage: LogDamage, fetch: Option<Fetch>) -> bool {
+        self.commit_writes.note_damaged(damage.through);
         self.discarding.log_damaged(&self.core, damage, fetch)
     }
 

@@ -15,7 +15,7 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::storage::flushes::FlushCycle;
 use crate::store::history::HistoryRepair;
 
-/// Interval between requests for a cut. The log refuses one until it has stored a commit index beyond it.
+/// Interval between requests for a cut. The log refuses one until it has stored that the entries are committed.
 const CUT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The repairs of history and log.

@@ -60,6 +60,13 @@ impl CommitWrites {
         }
     }
 
+    /// Notes that these entries have to be cut, which the log does only up to its stored commit index.
+    pub(crate) fn note_damaged(&mut self, through: Index) {
+        if !mutant("cut_waits_for_an_unstored_commit") {
+            self.needed = self.needed.max(through);
+        }
+    }
+
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time) {
         let present = visible(&core.store);
         if std::mem::replace(&mut self.visible, present) != present {

@@ -251,6 +251,15 @@ impl Cluster {
         reader.damage(&error).expect("the segment is complete")
     }
 
+    /// The commit index that a machine's log would have after a power failure.
+    #[must_use]
+    pub fn stored_commit(&self, machine: usize) -> Option<Index> {
+        let copy = SimulatedDisk::with_image(0, self.disk(machine).durable_image());
+        let (node, _) = identity::load(&copy).ok()??;
+        let log = Log::open(copy, self.world.log_config(), node).ok()??;
+        Some(log.hard_state.commit)
+    }
+
     fn survey_log(&self, machine: usize) -> Option<SurveyedLog<SimulatedDisk>> {
         let (node, _) = identity::load(self.disk(machine)).ok()??;
         Log::survey(self.disk(machine).clone(), self.world.log_config(), node).ok()?
