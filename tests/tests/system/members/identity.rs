@@ -60,6 +60,31 @@ fn joined(first: &Node, ports: &PortBlock, directory: &Path) -> Node {
 }
 
 #[test]
+fn the_status_lists_a_member_whose_address_another_node_has() {
+    let ports = PortBlock::take().expect("ports");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let first = ready(node(1, &ports, &[], directory.path()));
+    let mut second = joined(&first, &ports, directory.path());
+    assert_eq!(second.stop(), Exit::Code(0));
+    let mut other = node(2, &ports, &[], directory.path());
+    other.remove_flag("--id");
+    other.add_flags(&["--id", "other"]);
+    other.start();
+    let mut status = String::new();
+    eventually("the other node answers", || {
+        status = ok(first.kvctl().run(&["status"]));
+        status.lines().any(|line| line.starts_with("other"))
+    });
+    let absent = status.lines().find(|line| line.starts_with("n2"));
+    let absent = absent.unwrap_or_else(|| panic!("n2 has no line: {status}"));
+    assert!(
+        absent.contains("unreachable") && absent.ends_with("the node there is other"),
+        "{status}"
+    );
+    assert_eq!(status.lines().count(), 3, "{status}");
+}
+
+#[test]
 fn member_on_an_empty_directory_serves_no_second_cluster() {
     let ports = PortBlock::take().expect("ports");
     let directory = tempfile::tempdir().expect("a temporary directory");

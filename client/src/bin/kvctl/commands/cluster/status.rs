@@ -13,7 +13,7 @@ use raftkv_client::connection::ConnectionError;
 use raftkv_client::{
     Client, ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
 };
-use raftkv_protocol::RejectionCode;
+use raftkv_protocol::{Address, NodeName, RejectionCode};
 use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;
@@ -30,7 +30,7 @@ const NARROW_COLUMNS: usize = 80;
 /// Print the status of all nodes
 ///
 /// Asks every endpoint, and every member that they report, for its own status. It also shows the lag of each learner, and
-/// the preferred leaders. An administrator also gets the rate limits.
+/// the preferred leaders. With the token or certificate of an administrator, it adds the rate limits.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// Wait up to this time until the cluster is ready, such as 30s; else exit with 3. It needs a leader, and all
@@ -45,6 +45,8 @@ pub(crate) struct Status {
 /// Status of the node at an address, or the reason why there is none.
 struct Found {
     address: String,
+    /// The member that was expected at the address.
+    member: Option<String>,
     outcome: Result<NodeStatus, Error>,
     /// Versions and warnings; `None`: no answer.
     info: Option<NodeInfo>,
@@ -121,8 +123,15 @@ impl Survey {
         if let Some(refusal) = refusal(&found) {
             return Err(refusal);
         }
-        let nodes = once_per_node(found);
+        for node in &mut found {
+            node.member = name_at(&members, &node.address).map(str::to_owned);
+        }
+        let names = names_by_address(&found);
+        let mut nodes = once_per_node(found);
         let cluster = main_cluster(&nodes);
+        if let Some((status, _)) = most_current(&nodes, cluster) {
+            nodes.extend(displaced(&status.members, &names, &options.endpoints()));
+        }
         Ok(Survey {
             nodes,
             members,
@@ -182,16 +191,12 @@ impl Survey {
     fn formatted(&self, format: Format) -> Vec<u8> {
         match format {
             Format::Text => {
-                let text = |is_narrow| text(&self.nodes, &self.members, self.cluster, is_narrow);
+                let text = |is_narrow| text(&self.nodes, self.cluster, is_narrow);
                 let is_wide = text(false).lines().any(|line| line.len() > NARROW_COLUMNS);
                 text(is_wide && io::stdout().is_terminal()).into_bytes()
             }
-            Format::Table => table(&self.nodes, &self.members, self.cluster),
-            Format::Json => output::document(&self.limits.added_to(json(
-                &self.nodes,
-                &self.members,
-                self.cluster,
-            ))),
+            Format::Table => table(&self.nodes, self.cluster),
+            Format::Json => output::document(&self.limits.added_to(json(&self.nodes, self.cluster))),
         }
     }
 }
@@ -233,6 +238,7 @@ async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result
     }
     let found = |(address, answer): (_, Result<(_, NodeInfo), _>)| Found {
         address,
+        member: None,
         info: answer.as_ref().ok().map(|(_, info)| info.clone()),
         outcome: answer.map(|(status, _)| status),
     };
@@ -286,6 +292,31 @@ fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]
         .map(|member| endpoint_of(member, given))
         .filter(|address| !was_asked(address))
         .collect()
+}
+
+/// Returns the name of the node that has answered at each address.
+fn names_by_address(found: &[Found]) -> BTreeMap<String, NodeName> {
+    let named = |found: &Found| Some((found.address.clone(), found.outcome.as_ref().ok()?.name.clone()));
+    found.iter().filter_map(named).collect()
+}
+
+/// Returns an entry for each silent member at whose address another node has answered.
+fn displaced(members: &[Member], names: &BTreeMap<String, NodeName>, given: &[String]) -> Vec<Found> {
+    let is_silent = |member: &&Member| names.values().all(|name| *name != member.name);
+    let entry = |member: &Member| {
+        let address = endpoint_of(member, given);
+        let cause = ConnectionError::Connect {
+            address: Address(address.as_str().into()),
+            source: io::Error::other(format!("the node there is {}", names.get(&address)?)),
+        };
+        Some(Found {
+            address,
+            member: Some(member.name.to_string()),
+            outcome: Err(Error::Unreachable(cause.into())),
+            info: None,
+        })
+    };
+    members.iter().filter(is_silent).filter_map(entry).collect()
 }
 
 /// Merges several addresses of one node into one entry. Nodes that answered come first, sorted by name, and a copy
@@ -358,12 +389,7 @@ fn name_at<'a>(members: &'a BTreeMap<String, Member>, address: &str) -> Option<&
         .map(|member| &*member.name.0)
 }
 
-fn text(
-    nodes: &[Found],
-    members: &BTreeMap<String, Member>,
-    cluster: Option<ClusterId>,
-    is_narrow: bool,
-) -> String {
+fn text(nodes: &[Found], cluster: Option<ClusterId>, is_narrow: bool) -> String {
     let rows: Vec<Vec<String>> = nodes
         .iter()
         .map(|node| match &node.outcome {
@@ -381,7 +407,7 @@ fn text(
                 readiness(node, status, cluster),
             ],
             Err(error) => {
-                let name = name_at(members, &node.address).unwrap_or("-").to_owned();
+                let name = node.member.as_deref().unwrap_or("-").to_owned();
                 vec![name, "unreachable".to_owned(), node.address.clone(), why(error)]
             }
         })
@@ -402,7 +428,7 @@ fn text(
         .collect()
 }
 
-fn table(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<ClusterId>) -> Vec<u8> {
+fn table(nodes: &[Found], cluster: Option<ClusterId>) -> Vec<u8> {
     let header = [
         "NAME",
         "ROLE",
@@ -427,7 +453,7 @@ fn table(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<Cl
                 readiness(node, status, cluster),
             ],
             Err(error) => {
-                let name = name_at(members, &node.address).unwrap_or("-");
+                let name = node.member.as_deref().unwrap_or("-");
                 let mut row = vec![name, "unreachable", &node.address, "-", "-", "-", "-"];
                 let error = why(error);
                 row.push(&error);
@@ -467,13 +493,13 @@ fn readiness(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) -> S
     }
 }
 
-fn json(nodes: &[Found], members: &BTreeMap<String, Member>, cluster: Option<ClusterId>) -> Value {
+fn json(nodes: &[Found], cluster: Option<ClusterId>) -> Value {
     let current = most_current(nodes, cluster);
     let document = |node: &Found| {
         let mut document = match &node.outcome {
             Ok(status) => status_json(node, status, cluster),
             Err(error) => json!({
-                "id": name_at(members, &node.address),
+                "id": node.member,
                 "endpoint": node.address,
                 "reachable": false,
                 "error": why(error),
@@ -573,10 +599,11 @@ mod tests {
         };
         let node = Found {
             address: "192.168.100.101:7001".to_owned(),
+            member: None,
             outcome: Ok(status),
             info: None,
         };
-        let line = text(&[node], &BTreeMap::new(), None, true);
+        let line = text(&[node], None, true);
         assert_eq!(
             line,
             "node1  follower  192.168.100.101:7001  term 120  revision 1000234567890  ready\n"
