@@ -34,6 +34,8 @@ pub struct Log<D: Disk> {
     pub(super) owner: LogOwner,
     pub(super) spares: SparePool<D>,
     pub(super) active: Segment<D::File>,
+    /// The file `log.made`; `None` until the first segment has its name.
+    pub(super) made: Option<D::File>,
     /// Numbers of all segments, oldest first.
     pub(super) segments: Vec<u64>,
     pub(super) outline: Outline,
@@ -112,6 +114,7 @@ impl<D: Disk> Log<D> {
             owner,
             spares,
             active,
+            made: None,
             hard_state,
             next_batch: 1,
             synced: 0,
@@ -142,7 +145,7 @@ impl<D: Disk> Log<D> {
         spare::fill(&self.active.file, from, to).map_err(io_error("filling", &self.active.name))?;
         self.sync_active()?;
         self.active.name = segment::publish(&self.disk, &self.active.name, FIRST_SEGMENT)?;
-        made::note(&self.disk, FIRST_SEGMENT)?;
+        self.made = Some(made::note(&self.disk, FIRST_SEGMENT)?);
         made::note_in_identity(&self.disk, self.owner.node)?;
         self.proven = 1;
         Ok(())
@@ -191,7 +194,6 @@ impl<D: Disk> Log<D> {
                 return Ok(Marked::NotNeeded);
             }
             log.write_mark(None)?;
-            made::note_end(&log.disk, log.active.number, log.last_content)?;
             mark("log: mark written");
             Ok(Marked::Written)
         })
@@ -369,6 +371,9 @@ impl<D: Disk> Log<D> {
         let synced = self.active.file.sync_data();
         planted!("X22_failed_sync_retried" if synced.is_err() => let synced = self.active.file.sync_data());
         synced.map_err(io_error("syncing", &self.active.name))?;
+        if let Some(made) = self.made.as_ref().filter(|_| self.last_content > self.synced) {
+            made::note_end(made, self.active.number, self.last_content)?;
+        }
         self.synced = written;
         Ok(())
     }
@@ -398,7 +403,7 @@ impl<D: Disk> Log<D> {
             sizes,
             &mut self.patience.pauses(),
         )?;
-        made::note(&self.disk, header.number)?;
+        self.made = Some(made::note(&self.disk, header.number)?);
         self.next_batch = lead.next_batch();
         self.chain = lead.chain();
         self.synced = self.next_batch - 1;

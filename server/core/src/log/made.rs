@@ -12,7 +12,7 @@
 //!     12     8  number of a batch that was durable in that segment; 0: none
 //!     20     4  CRC-32C of the two numbers
 //! ```
-//! The batch is noted when the log is idle, and at a stop. Without it, a segment that has lost its last blocks, or an
+//! Each batch is noted right after its sync. Without that, a segment that has lost its last blocks, or an
 //! earlier copy of it, would pass for a torn write (R107). Releases up to 0.5 read and write only the first 12 bytes.
 //!
 //! All numbers are little-endian. If the file is empty (older versions) or damaged, it only proves that there
@@ -33,8 +33,8 @@ use crate::identity_file;
 const NOTE_BYTES: usize = 12;
 const END_BYTES: usize = 12;
 
-/// Durably stores that there is a log, and the number of its newest segment (R44).
-pub(super) fn note<D: Disk>(disk: &D, newest: u64) -> Result<(), LogError> {
+/// Durably stores that there is a log, and the number of its newest segment (R44). Returns the file, for [`note_end`].
+pub(super) fn note<D: Disk>(disk: &D, newest: u64) -> Result<D::File, LogError> {
     let file = match disk.create(MADE) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(MADE),
         created => created,
@@ -46,22 +46,18 @@ pub(super) fn note<D: Disk>(disk: &D, newest: u64) -> Result<(), LogError> {
     file.write_all_at(&[encode(newest), encode_end(newest, 0)].concat(), 0)
         .map_err(io_error("writing", MADE))?;
     file.sync_data().map_err(io_error("syncing", MADE))?;
-    if !is_new {
-        return Ok(());
+    if is_new {
+        disk.sync_directory()
+            .map_err(io_error("syncing the directory of", MADE))?;
     }
-    disk.sync_directory()
-        .map_err(io_error("syncing the directory of", MADE))
+    Ok(file)
 }
 
 /// Stores that this batch of the newest segment is durable. The note need not be: an older one only proves less.
-pub(super) fn note_end<D: Disk>(disk: &D, newest: u64, batch: u64) -> Result<(), LogError> {
+pub(super) fn note_end(file: &impl DiskFile, newest: u64, batch: u64) -> Result<(), LogError> {
     planted!("end_of_the_log_not_noted" => return Ok(()));
-    let write = |file: D::File| file.write_all_at(&encode_end(newest, batch), NOTE_BYTES as u64);
-    match disk.open(MADE) {
-        // The next segment makes the file again.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        opened => opened.and_then(write).map_err(io_error("writing", MADE)),
-    }
+    file.write_all_at(&encode_end(newest, batch), NOTE_BYTES as u64)
+        .map_err(io_error("writing", MADE))
 }
 
 /// The last batch of the newest segment that is known to have been durable; 0: none.

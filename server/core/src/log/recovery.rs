@@ -173,7 +173,7 @@ impl<D: Disk> Log<D> {
         let active = segment::begin(&disk, &spares, lead, (config.segment_size_bytes, 0), &mut || {
             false
         })?;
-        made::note(&disk, active.number)?;
+        let made = Some(made::note(&disk, active.number)?);
         made::note_in_identity(&disk, owner.node)?;
         segments.push(active.number);
         let last_batch = lead.next_batch() - 1;
@@ -183,6 +183,7 @@ impl<D: Disk> Log<D> {
             owner,
             spares,
             active,
+            made,
             segments,
             outline: replay.outline,
             hard_state: replay.hard_state,

@@ -74,7 +74,8 @@ fn r107_a_log_that_has_lost_its_last_blocks_is_damaged() {
     let (mut model, mut log) = (Model::new(), create(&disk));
     let earlier = disk.durable_image();
     log.append(&[model.commands(1, 10)]).unwrap();
-    log.mark().unwrap();
+    // A busy log writes no mark.
+    log.sync().unwrap();
     disk.open("log.made").unwrap().sync_data().unwrap();
     let mut image = disk.durable_image();
     opened(&image).unwrap();

@@ -37,6 +37,11 @@ fn a_survey_changes_nothing() {
     disk.create("spare-0000000000000009.unfinished").unwrap();
     disk.sync_directory().unwrap();
     disk.flip_bit(&newest, 2 * 4096 + 90, 0).unwrap();
+    assert!(matches!(survey(&disk), Err(LogError::Damaged { .. })));
+    // Without the note of its sync, the batch counts as torn.
+    let made = disk.open("log.made").unwrap();
+    made.shrink(12).unwrap();
+    made.sync_data().unwrap();
     let before = disk.durable_image().files;
     let surveyed = survey(&disk).unwrap().unwrap();
     assert_eq!((surveyed.owner(), surveyed.base()), (OWNER, id(1, 1)));
