@@ -11,6 +11,9 @@ use raftkv_protocol::internal::OwnedPage;
 use crate::commands::backups::backup;
 use crate::connection::Options;
 
+/// Limit up to which the time-out of a page grows.
+const LONGEST_TIMEOUT: Duration = Duration::from_secs(900);
+
 /// The cluster that is archived. No call changes a key.
 pub(super) trait Cluster {
     type Backup;
@@ -42,8 +45,8 @@ pub(super) struct Nodes {
     /// A client with a long time-out, and with connections of its own.
     patient: Client,
     timeout: Duration,
-    /// Whether the last page of changes has taken half of the time-out or more.
-    is_slow: Cell<bool>,
+    /// Duration of the last request for a page of changes.
+    took: Cell<Duration>,
 }
 
 impl Nodes {
@@ -52,21 +55,34 @@ impl Nodes {
             client: options.lasting_client()?,
             patient: options.client_with_time(backup::LEAST_TIMEOUT)?,
             timeout: options.timeout,
-            is_slow: Cell::new(false),
+            took: Cell::default(),
         })
     }
 
     /// Reads a page of changes. A page that is too large for the link would otherwise time out in every attempt.
-    async fn page<T>(&self, read: impl AsyncFnOnce(&Client) -> T) -> T {
-        let client = match self.is_slow.get() {
-            true => &self.patient,
-            false => &self.client,
+    async fn page<T>(&self, read: impl AsyncFnOnce(&Client) -> Result<T, Error>) -> Result<T, Error> {
+        let client = match longer_timeout(self.timeout, self.took.get()) {
+            Some(timeout) => &self.patient.with_timeout(timeout),
+            None => &self.client,
         };
         let begun = Instant::now();
         let page = read(client).await;
-        self.is_slow.set(begun.elapsed() >= self.timeout / 2);
+        self.took.set(match page {
+            // The wait for a leader says nothing about the link.
+            Err(Error::NoLeader(_)) => begun.elapsed().min(self.timeout),
+            _ => begun.elapsed(),
+        });
         page
     }
+}
+
+/// The time-out of the next page after a slow one. It grows, because the answers to expired attempts still use the link.
+fn longer_timeout(usual: Duration, took: Duration) -> Option<Duration> {
+    (took >= usual / 2).then(|| {
+        (took * 3)
+            .clamp(backup::LEAST_TIMEOUT, LONGEST_TIMEOUT)
+            .max(usual)
+    })
 }
 
 impl Cluster for Nodes {
@@ -103,5 +119,20 @@ impl Cluster for Nodes {
     async fn report(&self, source: Source, time_us: u64) {
         // The node passes it on. If it is lost, the next one follows soon.
         let _ = self.client.archive_report(source, time_us).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_out_of_a_page_grows_with_each_failure_up_to_its_limit() {
+        let after = |usual, took| {
+            longer_timeout(Duration::from_secs(usual), Duration::from_secs(took)).map(|next| next.as_secs())
+        };
+        let next = [2, 5, 120, 360, 900].map(|took| after(5, took));
+        assert_eq!(next, [None, Some(120), Some(360), Some(900), Some(900)]);
+        assert_eq!(after(2000, 2000), Some(2000));
     }
 }
