@@ -16,11 +16,16 @@ use super::format::{Header, Segment};
 /// Largest change of the difference of the two clocks that is no jump, in microseconds. Leaders record no smaller one.
 const TOLERANCE_US: u64 = 100_000;
 /// The same for a reading without a log time. A change can be stamped before a sample, and committed after it.
-const ROUGH_TOLERANCE_US: u64 = 1_000_000;
+pub(super) const ROUGH_TOLERANCE_US: u64 = 1_000_000;
 
 /// The time of day at which the log time was 0, by this reading.
 pub(super) fn origin_us(moment: Moment) -> i128 {
     i128::from(moment.time_us) - i128::from(moment.log_time_us)
+}
+
+/// Returns whether a clock was set between two readings, or the cluster had no leader.
+pub(super) fn jumps(from: Moment, to: Moment) -> bool {
+    origin_us(from).abs_diff(origin_us(to)) > TOLERANCE_US.into()
 }
 
 /// The time between two consecutive readings, in which no key has changed.
@@ -46,7 +51,7 @@ impl Interval {
     }
 
     fn jumps(&self) -> bool {
-        origin_us(self.from).abs_diff(origin_us(self.to)) > TOLERANCE_US.into()
+        jumps(self.from, self.to)
     }
 
     /// Returns whether the clock went from this time or an earlier one to a later one.

@@ -1,12 +1,14 @@
 //! Decides which segments an archiver writes for the pages that it reads.
 
 use raftkv_protocol::archive::{
-    ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Digests, Present, Source,
+    ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Digests, Moment, Present, Source,
 };
 use raftkv_protocol::internal::{ArchivedLease, LeasePage};
-use raftkv_protocol::{ClusterVersion, LeaseId};
+use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
 
+use super::clock::jumps;
 use super::format::{Body, Header, Sample, Segment};
+use super::plan::Point;
 use super::sealing::Seal;
 
 /// Size of the changes at which a segment ends, in bytes. Lower in tests, which have few changes.
@@ -30,6 +32,8 @@ pub(super) struct Recorder {
     changes: Vec<ArchivedChange>,
     bytes: usize,
     known: Option<Known>,
+    /// The last reading of the clocks in a page.
+    moment: Option<Moment>,
 }
 
 /// The last sample.
@@ -38,6 +42,12 @@ struct Known {
     digests: Digests,
     cluster_version: ClusterVersion,
     leases: Vec<ArchivedLease>,
+}
+
+/// The readings of the clocks in a page.
+fn moments(page: &ChangePage) -> impl DoubleEndedIterator<Item = Moment> {
+    let present = page.present.as_ref().map(|present| present.moment);
+    page.changes.iter().map(|change| change.moment).chain(present)
 }
 
 impl Recorder {
@@ -59,6 +69,7 @@ impl Recorder {
             changes: Vec::new(),
             bytes: 0,
             known: None,
+            moment: None,
         }
     }
 
@@ -75,6 +86,23 @@ impl Recorder {
         self.known = None;
     }
 
+    /// The last revision that was read, and a time at which it existed, if the cluster may have restarted before this page.
+    pub(super) fn end_before_outage(&self, page: &ChangePage) -> Option<Point> {
+        if self
+            .moment
+            .zip(moments(page).next())
+            .is_some_and(|(from, to)| !jumps(from, to))
+        {
+            return None;
+        }
+        let ChangeCursor { revision, partial } = self.cursor?;
+        let of_change = self.changes.last().map(|change| change.moment.time_us);
+        Some(Point {
+            revision: Revision(revision.0 + u64::from(partial > 0)),
+            time_us: of_change.or(self.last.map(|last| last.time_us))?,
+        })
+    }
+
     /// Takes the answer to the request. Returns a segment if enough has changed, or if the page reaches the present and
     /// anything has changed or `is_demanded`.
     pub(super) fn take(
@@ -83,6 +111,7 @@ impl Recorder {
         leases: Option<LeasePage>,
         is_demanded: bool,
     ) -> Option<Segment> {
+        self.moment = moments(&page).next_back();
         self.bytes += page.changes.iter().map(ArchivedChange::size_bytes).sum::<usize>();
         self.changes.extend(page.changes);
         self.cursor = Some(page.next);

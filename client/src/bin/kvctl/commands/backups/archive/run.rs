@@ -8,6 +8,7 @@
 
 mod backups;
 mod checks;
+mod forks;
 mod verdicts;
 
 use std::cell::{Cell, RefCell};
@@ -18,6 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_client::{Error, ErrorCode};
 use raftkv_protocol::archive::{ChangesRequest, Source};
+use raftkv_protocol::format_utc;
 use raftkv_protocol::internal::OwnedPage;
 use raftkv_tls::encryption::PublicKeys;
 use tokio::sync::{Notify, oneshot, watch};
@@ -287,17 +289,23 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         }
     }
 
-    /// Reads one page, and stores a segment if one is due. Returns whether the page has reached the present.
-    async fn copy_page(&self, recorder: &mut Recorder, is_demanded: bool) -> Result<bool, Trouble> {
-        let request = recorder.request();
-        let read = async || match self.cluster.changes(request).await {
-            Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => {
-                Ok(self.changes_elsewhere(request).await)
-            }
+    /// Reads a page from one node; `None`: it no longer has these changes.
+    async fn changes(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Trouble> {
+        match self.cluster.changes(request).await {
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::Compacted => Ok(None),
             Err(Error::Rejected(failure)) if failure.code == ErrorCode::FutureRevision => {
                 Err(ArchiveError::Rewound(failure.message).into())
             }
             page => Ok(Some(page?)),
+        }
+    }
+
+    /// Reads one page, and stores a segment if one is due. Returns whether the page has reached the present.
+    async fn copy_page(&self, recorder: &mut Recorder, is_demanded: bool) -> Result<bool, Trouble> {
+        let request = recorder.request();
+        let read = async || match self.changes(request).await? {
+            None => Ok(self.changes_elsewhere(request).await),
+            page => Ok(page),
         };
         let Some(OwnedPage { page, leases }) = self.persist(read).await? else {
             say("the cluster no longer has the next changes: the archive gets a gap, and a new full backup");
@@ -307,6 +315,20 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         if page.source != self.source {
             let (archived, found) = (self.source, page.source);
             return Err(ArchiveError::OtherCluster { archived, found }.into());
+        }
+        if let Some(end) = recorder.end_before_outage(&page)
+            && self
+                .persist(async || self.was_rewritten(end, request.known).await)
+                .await?
+        {
+            say(&format!(
+                "warning: the cluster's revision {} is newer than the archived one, so the cluster has probably lost writes by \
+                 a start from older copies. The archive gets a gap, and a new full backup. To read the lost writes, extract --at {}",
+                end.revision,
+                format_utc(end.time_us)
+            ));
+            self.store(recorder.skip_gap()).await?;
+            return Ok(false);
         }
         let now_us = page.present.as_ref().map(|present| present.moment.time_us);
         self.store(recorder.take(page, leases, is_demanded)).await?;

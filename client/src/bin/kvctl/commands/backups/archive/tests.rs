@@ -4,6 +4,7 @@ mod clocks;
 mod damage;
 mod encrypted;
 mod fixture;
+mod forks;
 mod losses;
 mod world;
 

@@ -7,7 +7,7 @@ use crate::commands::backups::archive::format::{Claim, Identity, Name};
 use crate::commands::backups::archive::storage::PAGE_FILES;
 
 /// Runs an archiver that takes no regular full backup after its first one.
-async fn without_regular_backups(storage: &Memory, world: &World, work: impl Future<Output = ()>) {
+pub(super) async fn without_regular_backups(storage: &Memory, world: &World, work: impl Future<Output = ()>) {
     let full_every = Duration::from_secs(1 << 30);
     tokio::select! {
         trouble = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{trouble}"),
@@ -15,7 +15,7 @@ async fn without_regular_backups(storage: &Memory, world: &World, work: impl Fut
     }
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> bool) {
+pub(super) async fn until(what: &str, holds: impl AsyncFn() -> bool) {
     let waiting = async {
         while !holds().await {
             sleep(Duration::from_millis(1)).await;

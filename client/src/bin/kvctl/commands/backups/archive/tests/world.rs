@@ -225,6 +225,15 @@ impl Model {
         }
     }
 
+    /// Starts again from a copy of this revision, after an outage of this length.
+    pub(super) fn rewind(&mut self, revision: Revision, outage_us: u64) {
+        self.states.truncate(revision.0 as usize);
+        self.changes.retain(|change| change.revision <= revision);
+        self.leases.retain(|(id, _)| id.0 <= revision.0);
+        self.now_us += outage_us;
+        self.paused_us += outage_us;
+    }
+
     /// Makes a random transaction, and sometimes changes a lease or the users.
     pub(super) fn write(&mut self) {
         let (moment, revision) = (self.tick(), Revision(self.revision().0 + 1));

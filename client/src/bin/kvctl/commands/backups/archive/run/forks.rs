@@ -1,0 +1,32 @@
+//! Notices a cluster that has started from older copies, and has since reached the archive's revision again (R109).
+//!
+//! Its changes do not continue the archived ones. An archiver cannot read encrypted segments, so it compares times: the
+//! other history has made the last archived revision after the archive had it.
+
+use raftkv_protocol::Revision;
+use raftkv_protocol::archive::{ChangeCursor, ChangesRequest, Digests};
+
+use super::Archiver;
+use crate::commands::backups::archive::clock::{ROUGH_TOLERANCE_US, Setback};
+use crate::commands::backups::archive::cluster::Cluster;
+use crate::commands::backups::archive::plan::Point;
+use crate::commands::backups::archive::storage::Storage;
+use crate::outcome::Trouble;
+
+impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
+    /// Returns whether the cluster has another change at the end of the archive. `known` keeps the tables out of its answer.
+    pub(super) async fn was_rewritten(&self, end: Point, known: Option<Digests>) -> Result<bool, Trouble> {
+        let before = ChangeCursor::after(Revision(end.revision.0.saturating_sub(1)));
+        let after = Some((self.source, before));
+        // The last change of an idle cluster can be older than its history.
+        let answer = self.changes(ChangesRequest { after, known }).await?;
+        let changes = answer.map_or_else(Vec::new, |answer| answer.page.changes);
+        let Some(change) = changes.first().filter(|change| change.revision == end.revision) else {
+            return Ok(false);
+        };
+        let time_us = change.moment.time_us;
+        let explains = |setback: &Setback| setback.0.revision >= end.revision && setback.follows(time_us);
+        Ok(time_us.saturating_sub(end.time_us) > ROUGH_TOLERANCE_US
+            && !self.setbacks().await?.iter().any(explains))
+    }
+}

@@ -1,0 +1,51 @@
+//! A cluster that starts from older copies, and uses archived revisions for other changes.
+
+use super::*;
+
+/// Restarts the cluster without its last `lost` revisions, makes `new` ones, and returns the number of gaps in the archive.
+async fn gaps_after(seed: u64, (lost, new): (u64, u64), keeps_running: bool) -> usize {
+    let (storage, world) = (Memory::new(seed), World::new(seed));
+    let work = async {
+        write_slowly(&storage, &world, 4).await;
+        // This setback makes the last change look later than the end of the archive.
+        if lost == 0 {
+            world.model.borrow_mut().error_us = -5_000_000;
+            let is_archived = async || world.model.borrow().reported_us < START_US;
+            losses::until("the setback is archived", is_archived).await;
+        }
+        {
+            let mut model = world.model.borrow_mut();
+            let copied = Revision(model.revision().0 - lost);
+            model.error_us = 0;
+            model.rewind(copied, 3_000_000);
+            (0..new).for_each(|_| model.write());
+        }
+        if keeps_running {
+            caught_up(&storage, &world).await;
+        }
+    };
+    losses::without_regular_backups(&storage, &world, work).await;
+    losses::without_regular_backups(&storage, &world, caught_up(&storage, &world)).await;
+    assert_eq!(check(&storage, &world, Target::Newest).await, None);
+    intervals(&catalog(&storage).await.chains).len() - 1
+}
+
+#[tokio::test]
+async fn an_archive_never_joins_two_histories() {
+    for (seed, revisions) in (0..).zip([(6, 6), (6, 7), (1, 1), (6, 30)]) {
+        for keeps_running in [false, true] {
+            assert_eq!(
+                gaps_after(seed, revisions, keeps_running).await,
+                1,
+                "{revisions:?}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_restart_after_a_setback_of_the_clock_leaves_no_gap() {
+    for keeps_running in [false, true] {
+        assert_eq!(gaps_after(1, (0, 3), keeps_running).await, 0);
+    }
+}
