@@ -28,6 +28,14 @@ fn version(load: &Load, node: usize) -> Option<ClusterVersion> {
         .cluster_version
 }
 
+/// An older leader knows no higher version, so it can report a success.
+pub(super) fn assert_raise_at_an_older_leader_warns(cluster: &Cluster, load: &Load, leader: usize) {
+    load.lead_and_verify(cluster, leader);
+    let raised = kvctl(cluster, load, leader, &["cluster-version", "raise"]);
+    let warns = raised.stderr.contains("is not at version") && raised.stderr.contains(NODE_NAMES[leader]);
+    assert!(raised.code != Some(0) || warns, "{raised:?}");
+}
+
 /// Asks the leader for a raise. The refusal must name exactly the `blockers`, and contain the `advice`.
 pub(super) fn assert_raise_is_refused(
     cluster: &Cluster,

@@ -225,6 +225,7 @@ fn replace_all(cluster: &mut Cluster, load: &Load, build: Build) {
         };
         if node + 1 < NODES && has_a_raise() {
             cluster_version::assert_raise_is_refused(cluster, load, leader, &old, "upgrade it");
+            cluster_version::assert_raise_at_an_older_leader_warns(cluster, load, old[0]);
         }
     }
 }

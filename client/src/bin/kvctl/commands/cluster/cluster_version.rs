@@ -1,11 +1,11 @@
 //! `kvctl cluster-version`
 
 use clap::{Args, Subcommand};
-use raftkv_client::{Error, NodeInfo};
+use raftkv_client::{ClusterVersion, Error, NodeInfo};
 use serde_json::{Value, json};
 
 use crate::connection::Options;
-use crate::connection::each::ask_members;
+use crate::connection::each::{MemberAnswer, ask_members};
 use crate::outcome::{Outcome, Trouble};
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
@@ -43,17 +43,43 @@ async fn raise(options: &Options) -> Result<Outcome, Trouble> {
         Format::Text | Format::Table => format!("cluster version {version}\n").into_bytes(),
         Format::Json => output::document(&json!({ "cluster_version": version })),
     })?;
+    if version < ClusterVersion::HIGHEST {
+        warn_of_older_builds(options, version).await;
+    }
     Ok(Outcome::Done)
 }
 
-async fn show(options: &Options) -> Result<Outcome, Trouble> {
+async fn builds(options: &Options) -> Result<Vec<MemberAnswer<NodeInfo>>, Error> {
     let members = options.client()?.status().await?.members;
-    let nodes = ask_members(
+    ask_members(
         options,
         &members,
         |client| async move { client.node_info().await },
     )
-    .await?;
+    .await
+}
+
+/// An older leader reports success at its own highest version, also beside upgraded members.
+async fn warn_of_older_builds(options: &Options, version: ClusterVersion) {
+    let nodes = builds(options).await.unwrap_or_default();
+    let highest = |node: &MemberAnswer<NodeInfo>| Some(node.outcome.as_ref().ok()?.highest_cluster_version);
+    let Some(newest) = nodes
+        .iter()
+        .filter_map(highest)
+        .max()
+        .filter(|newest| *newest > version)
+    else {
+        return;
+    };
+    let older = nodes.iter().filter(|node| highest(node) < Some(newest));
+    let older = Vec::from_iter(older.map(|node| &*node.name)).join(", ");
+    eprintln!(
+        "warning: the cluster is not at version {newest}: upgrade or start {older}, and raise it again"
+    );
+}
+
+async fn show(options: &Options) -> Result<Outcome, Trouble> {
+    let nodes = builds(options).await?;
     let infos: Vec<_> = nodes.iter().map(|node| node.outcome.as_ref().ok()).collect();
     let version = infos
         .iter()
@@ -123,8 +149,6 @@ pub(crate) fn summary(infos: &[Option<&NodeInfo>]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_client::ClusterVersion;
-
     use super::*;
 
     #[test]
