@@ -96,6 +96,16 @@ impl Raft {
         }
     }
 
+    /// Halts the node, because the caller has found that the state in this snapshot does not continue its own (R109).
+    /// The last entry of a snapshot cannot show that. An offer that would not be installed has no effect.
+    #[doc(hidden)]
+    pub fn refuse_other_history(&mut self, now: Time, offer: crate::SnapshotOffer) {
+        if self.snapshot_part(now, offer) == crate::SnapshotVerdict::Accepted {
+            self.shared.halt();
+            self.leave_if_halted(now);
+        }
+    }
+
     /// Compares the terms, and follows a higher one. Returns whether the message has to be handled further.
     fn admits(&mut self, now: Time, envelope: &Envelope) -> bool {
         match envelope.term.cmp(&self.shared.term()) {

@@ -280,6 +280,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a memtable is freed before it is flushed",
     ),
     (
+        "snapshot_of_another_history_installed",
+        "a snapshot replaces the only copy of writes that the cluster has lost (R109)",
+    ),
+    (
         "last_committed_entry_never_cut",
         "a damaged segment that ends at the commit index stays, and followers wait for it forever (R48)",
     ),

@@ -6,7 +6,9 @@ use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
 use raftkv_protocol::{Consistency, ErrorCode, NodeId, Revision};
 
 use super::cluster::{Cluster, address, code, config, found, get, name, put};
+use super::flushes::{tiny, write_many};
 use super::members::{remove, transfer};
+use super::snapshots::installs;
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
@@ -334,6 +336,32 @@ fn r109_older_copies_use_no_term_of_the_lost_writes() {
         let mut cluster = with_older_majority(restarts, start_with_clocks);
         (0..new_writes).for_each(|number| write(&mut cluster, 1, &format!("new{number}")));
         assert_stops_at_its_return(&mut cluster, 0, 1);
+    }
+}
+
+#[test]
+fn r109_no_snapshot_replaces_the_lost_writes() {
+    let mut cluster = Cluster::new((1..=5).map(tiny).collect(), 4);
+    start_with_clocks(&mut cluster, &[0, 1, 2]);
+    wait_for(&mut cluster, 0..3);
+    write(&mut cluster, 0, "common");
+    cluster.run_for(WHILE);
+    (1..3).for_each(|machine| cluster.copy_directory(machine, machine + 2));
+    write(&mut cluster, 0, "lost");
+    cluster.run_for(Duration::from_secs(2));
+    (0..3).for_each(|machine| cluster.kill(machine));
+    (1..3).for_each(|machine| cluster.copy_directory(machine + 2, machine));
+    // The second leader's log and term begin after all entries of the first node.
+    for _ in 0..2 {
+        (1..3).for_each(|machine| cluster.kill(machine));
+        start_with_clocks(&mut cluster, &[1, 2]);
+        wait_for(&mut cluster, [1, 2]);
+        write_many(&mut cluster, &[1, 2], 100);
+    }
+    write(&mut cluster, 1, "new0");
+    for _ in 0..2 {
+        assert_stops_at_its_return(&mut cluster, 0, 1);
+        assert_eq!(installs(&cluster, 0), 0);
     }
 }
 

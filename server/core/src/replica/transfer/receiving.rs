@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{
     self as raft, Install, ReplicationSession, SnapshotOffer, SnapshotVerdict, Time, WriteNumber,
 };
@@ -217,6 +217,12 @@ impl Receiving {
             );
             return None;
         };
+        let (own, theirs) = (core.store.wall_clock(), &received.flush_metadata.wall_times);
+        if own.has_missed_any(theirs, core.store.log_time_us())
+            && !mutant("snapshot_of_another_history_installed")
+        {
+            core.raft.refuse_other_history(now, offer);
+        }
         let configuration = members.current().configuration();
         match core.raft.install(now, offer, configuration) {
             SnapshotVerdict::Refused => {

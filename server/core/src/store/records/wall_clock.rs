@@ -134,6 +134,15 @@ impl WallClock {
         found.is_ok()
     }
 
+    /// Returns whether `theirs` has a record that this state has passed without applying it. The two states then come from
+    /// different logs (R109). `log_time_us` is that of this state. Either one may have dropped its older records.
+    pub(crate) fn has_missed_any(&self, theirs: &[WallTime], log_time_us: u64) -> bool {
+        let passed = theirs.iter().rfind(|record| record.log_time_us < log_time_us);
+        passed.zip(self.oldest()).is_some_and(|(record, oldest)| {
+            oldest.log_time_us <= record.log_time_us && !self.0.contains(record)
+        })
+    }
+
     /// The oldest record; `None` if there is none.
     #[must_use]
     pub fn oldest(&self) -> Option<WallTime> {
@@ -207,6 +216,18 @@ mod tests {
         assert_eq!(clock.newest().unwrap().wall_at(201), 11_000);
         let times = [49, 100, 101].map(|log_time_us| clock.wall_at(log_time_us));
         assert_eq!(times, [None, Some(10_100), Some(10_900)]);
+    }
+
+    #[test]
+    fn r109_only_a_record_within_the_own_times_proves_another_history() {
+        let own = clock(&[(50, 10_050), (100, 20_000)]);
+        let differs = |theirs| own.has_missed_any(&clock(theirs).records(), 200);
+        assert!(differs(&[(50, 10_050), (70, 30_000), (300, 40_000)]));
+        assert!(differs(&[(50, 10_050), (100, 30_000)]));
+        assert!(differs(&[(100, 20_000), (199, 30_000)]));
+        assert!(!differs(&[(100, 20_000), (200, 30_000)]));
+        assert!(!differs(&[(10, 5_000)]) && !differs(&[(300, 40_000)]) && !differs(&[]));
+        assert!(!clock(&[]).has_missed_any(&own.records(), 200));
     }
 
     #[test]
