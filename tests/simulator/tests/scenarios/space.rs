@@ -340,11 +340,15 @@ fn a_put_takes_only_the_history_that_it_needs_and_none_if_all_is_too_little() {
         let (leader, _) = roles(&cluster);
         cluster.measure(leader, RESERVE + RESERVE / 2);
         cluster.ask(leader, put("k", &"v".repeat(value_bytes)));
-        for _ in 0..2 {
-            cluster.run_for(Duration::from_millis(100));
-            cluster.measure(leader, RESERVE + RESERVE / 2);
+        let oldest = |cluster: &Cluster| cluster.node(leader).store().unwrap().oldest_kept().0;
+        // A server measures after each flush, so it sees the space of a trim before it decides on the next one.
+        for _ in 0..2000 {
+            cluster.run_for(Duration::from_micros(100));
+            // Each revision takes about twice the size of its value.
+            let freed_bytes = oldest(&cluster).saturating_sub(2) * 2 * VALUE_BYTES as u64;
+            cluster.measure(leader, RESERVE + RESERVE / 2 + freed_bytes);
         }
-        cluster.node(leader).store().unwrap().oldest_kept().0
+        oldest(&cluster)
     };
     assert!((2..15).contains(&oldest_kept(30, VALUE_BYTES)));
     assert_eq!(oldest_kept(3, 5 * VALUE_BYTES), 1);
