@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Index, Time, Write};
 
 use crate::replica::shared::core::Core;
@@ -62,9 +62,8 @@ impl CommitWrites {
 
     /// Notes that these entries have to be cut, which the log does only up to its stored commit index.
     pub(crate) fn note_damaged(&mut self, through: Index) {
-        if !mutant("cut_waits_for_an_unstored_commit") {
-            self.needed = self.needed.max(through);
-        }
+        planted!("cut_waits_for_an_unstored_commit" => return);
+        self.needed = self.needed.max(through);
     }
 
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time) {
