@@ -218,9 +218,8 @@ impl Receiving {
             return None;
         };
         let (own, theirs) = (core.store.wall_clock(), &received.flush_metadata.wall_times);
-        if own.has_missed_any(theirs, core.store.log_time_us())
-            && !mutant("snapshot_of_another_history_installed")
-        {
+        let is_foreign = own.contradicts(theirs, core.store.log_time_us());
+        if is_foreign && !mutant("snapshot_of_another_history_installed") {
             core.raft.refuse_other_history(now, offer);
         }
         let configuration = members.current().configuration();

@@ -134,13 +134,12 @@ impl WallClock {
         found.is_ok()
     }
 
-    /// Returns whether `theirs` has a record that this state has passed without applying it. The two states then come from
-    /// different logs (R109). `log_time_us` is that of this state. Either one may have dropped its older records.
-    pub(crate) fn has_missed_any(&self, theirs: &[WallTime], log_time_us: u64) -> bool {
-        let passed = theirs.iter().rfind(|record| record.log_time_us < log_time_us);
-        passed.zip(self.oldest()).is_some_and(|(record, oldest)| {
-            oldest.log_time_us <= record.log_time_us && !self.0.contains(record)
-        })
+    /// Returns whether a later state comes from another log (R109): its last record before `log_time_us`, the log time
+    /// of this state, is another one. Either state may have dropped its older records.
+    pub(crate) fn contradicts(&self, later: &[WallTime], log_time_us: u64) -> bool {
+        let is_passed = |record: &&WallTime| record.log_time_us < log_time_us;
+        let both = self.0.iter().rfind(is_passed).zip(later.iter().rfind(is_passed));
+        both.is_some_and(|(own, theirs)| own != theirs)
     }
 
     /// The oldest record; `None` if there is none.
@@ -221,13 +220,14 @@ mod tests {
     #[test]
     fn r109_only_a_record_within_the_own_times_proves_another_history() {
         let own = clock(&[(50, 10_050), (100, 20_000)]);
-        let differs = |theirs| own.has_missed_any(&clock(theirs).records(), 200);
+        let differs = |theirs| own.contradicts(&clock(theirs).records(), 200);
         assert!(differs(&[(50, 10_050), (70, 30_000), (300, 40_000)]));
         assert!(differs(&[(50, 10_050), (100, 30_000)]));
         assert!(differs(&[(100, 20_000), (199, 30_000)]));
+        assert!(differs(&[(50, 10_050), (300, 40_000)]));
         assert!(!differs(&[(100, 20_000), (200, 30_000)]));
-        assert!(!differs(&[(10, 5_000)]) && !differs(&[(300, 40_000)]) && !differs(&[]));
-        assert!(!clock(&[]).has_missed_any(&own.records(), 200));
+        assert!(!differs(&[(300, 40_000)]) && !differs(&[]));
+        assert!(!clock(&[]).contradicts(&own.records(), 200));
     }
 
     #[test]
