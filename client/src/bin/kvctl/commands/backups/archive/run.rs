@@ -318,11 +318,11 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         }
         if let Some(end) = recorder.end_before_outage(&page)
             && self
-                .persist(async || self.was_rewritten(end, request.known).await)
+                .persist(async || self.was_rewritten(end, &page, request.known).await)
                 .await?
         {
             say(&format!(
-                "warning: the cluster's revision {} is newer than the archived one, so the cluster has probably lost writes by \
+                "warning: the cluster's revision {} has another time than the archived one, so the cluster has probably lost writes by \
                  a start from older copies. The archive gets a gap, and a new full backup. To read the lost writes, extract --at {}",
                 end.revision,
                 format_utc(end.time_us)

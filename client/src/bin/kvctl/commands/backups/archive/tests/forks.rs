@@ -49,3 +49,19 @@ async fn a_restart_after_a_setback_of_the_clock_leaves_no_gap() {
         assert_eq!(gaps_after(1, (0, 3), keeps_running).await, 0);
     }
 }
+
+#[tokio::test]
+async fn an_archive_of_the_older_copies_does_not_continue_with_the_newer_directories() {
+    let (storage, copies, newer) = (Memory::new(1), World::new(1), World::new(2));
+    let source = copies.model.borrow().source;
+    copies.model.borrow_mut().rewind(Revision(1), 60_000_000);
+    losses::without_regular_backups(&storage, &copies, write_slowly(&storage, &copies, 4)).await;
+    {
+        let mut model = newer.model.borrow_mut();
+        model.source = source;
+        (0..13).for_each(|_| model.write());
+        model.rewind(Revision(14), 120_000_000);
+    }
+    losses::without_regular_backups(&storage, &newer, caught_up(&storage, &newer)).await;
+    assert_eq!(check(&storage, &newer, Target::Newest).await, None);
+}
