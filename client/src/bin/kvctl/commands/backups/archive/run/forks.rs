@@ -28,8 +28,13 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     ) -> Result<bool, Trouble> {
         let before = ChangeCursor::after(Revision(end.revision.0.saturating_sub(1)));
         let after = Some((self.source, before));
-        // The last change of an idle cluster can be older than its history.
-        let answer = self.changes(ChangesRequest { after, known }).await?;
+        let request = ChangesRequest { after, known };
+        let answer = match self.changes(request).await? {
+            // The last change of an idle cluster can be older than all history. A wait for a node that is down would
+            // then delay the archive after each failover.
+            None => self.cluster.changes_of_any(request).await.unwrap_or_default(),
+            answer => answer,
+        };
         let changes = answer.map_or_else(Vec::new, |answer| answer.page.changes);
         let Some(change) = changes.first().filter(|change| change.revision == end.revision) else {
             return Ok(false);

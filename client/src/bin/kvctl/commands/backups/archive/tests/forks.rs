@@ -3,8 +3,8 @@
 use super::*;
 
 /// Restarts the cluster without its last `lost` revisions, makes `new` ones, and returns the number of gaps in the archive.
-async fn gaps_after(seed: u64, (lost, new): (u64, u64), keeps_running: bool) -> usize {
-    let (storage, world) = (Memory::new(seed), World::new(seed));
+async fn gaps_after(world: World, (lost, new): (u64, u64), keeps_running: bool) -> usize {
+    let storage = Memory::new(1);
     let work = async {
         write_slowly(&storage, &world, 4).await;
         // This setback makes the last change look later than the end of the archive.
@@ -35,7 +35,7 @@ async fn an_archive_never_joins_two_histories() {
     for (seed, revisions) in (0..).zip([(6, 6), (6, 7), (1, 1), (6, 30)]) {
         for keeps_running in [false, true] {
             assert_eq!(
-                gaps_after(seed, revisions, keeps_running).await,
+                gaps_after(World::new(seed), revisions, keeps_running).await,
                 1,
                 "{revisions:?}"
             );
@@ -44,9 +44,18 @@ async fn an_archive_never_joins_two_histories() {
 }
 
 #[tokio::test]
+async fn a_node_without_history_hides_no_fork() {
+    for keeps_running in [false, true] {
+        let world = World::new(1);
+        world.first_lacks_history.set(true);
+        assert_eq!(gaps_after(world, (6, 7), keeps_running).await, 1);
+    }
+}
+
+#[tokio::test]
 async fn a_restart_after_a_setback_of_the_clock_leaves_no_gap() {
     for keeps_running in [false, true] {
-        assert_eq!(gaps_after(1, (0, 3), keeps_running).await, 0);
+        assert_eq!(gaps_after(World::new(1), (0, 3), keeps_running).await, 0);
     }
 }
 
