@@ -304,9 +304,13 @@ fn run_a_copy(scene: &mut Scene<'_>, node: usize, content: &Content) {
     };
     let mut copy = Node::new(flags, place.path());
     scene.tools.start(&mut copy);
-    wait("notice of the copy", || {
-        let is_noticed = copy.output().contains("a copy of");
-        is_noticed.then_some(()).ok_or_else(|| copy.output_tail())
+    // A member's refusal can come first. It proves no copy, because it also precedes a move.
+    wait("answer of the original", || {
+        let reason = scene.tools.readiness(&copy)?.err().unwrap_or_default();
+        reason
+            .contains("has this node's identity")
+            .then_some(())
+            .ok_or(reason)
     });
     scene.cluster.node_mut(node).kill9();
     let back_at = Deadline::after(ABSENCE_OF_THE_ORIGINAL);
