@@ -33,7 +33,7 @@ pub fn suspend_with(suspend: Option<fn(Step)>) {
     SUSPEND.set(suspend);
 }
 
-/// Lets others run. The caller must hold no lock that they take, except those of [`lock`].
+/// Lets others run. The caller must hold no lock that they take, unless they call [`wait_for`] first.
 pub(crate) fn pause(step: Step) {
     if let Some(suspend) = SUSPEND.get() {
         suspend(step);
@@ -55,10 +55,15 @@ impl Drop for OneStep {
     }
 }
 
-/// Takes a lock that a suspended worker of this thread may hold.
-pub(crate) fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
+/// Lets others run while a suspended worker of this thread holds the lock.
+pub(crate) fn wait_for(mutex: &Mutex<()>) {
     while SUSPEND.get().is_some() && matches!(mutex.try_lock(), Err(TryLockError::WouldBlock)) {
         pause(Step::Blocked);
     }
+}
+
+/// Takes a lock that a suspended worker of this thread may hold.
+pub(crate) fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
+    wait_for(mutex);
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

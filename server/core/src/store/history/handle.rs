@@ -88,6 +88,8 @@ impl<D: Disk> History<D> {
     }
 
     fn writer(&self) -> MutexGuard<'_, ()> {
+        #[cfg(any(test, feature = "simulation"))]
+        crate::disk::simulated::steps::wait_for(&self.shared.writer);
         self.shared.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -106,6 +106,9 @@ fn suspend(step: Step) {
 #[cfg(test)]
 mod tests {
     use raftkv_core::disk::{Disk, SimulatedDisk};
+    use raftkv_core::store::history::History;
+    use raftkv_core::store::{MemtableNumber, StoreNumber};
+    use raftkv_protocol::Revision;
 
     use super::*;
 
@@ -126,6 +129,22 @@ mod tests {
         drop((killed, creating(&disk, ["never", "begun"])));
         assert!(matches!(ended.resume(), Progress::Ended(2)));
         assert_eq!(disk.list().unwrap(), ["a", "b", "x"]);
+    }
+
+    #[test]
+    fn the_history_thread_waits_for_the_trim_of_another_worker() {
+        let history = History::open(SimulatedDisk::new(1), StoreNumber::FIRST, None, Revision(1)).unwrap();
+        for (memtable, last) in [(1, 5), (2, 9)] {
+            history.leap(MemtableNumber(memtable), Revision(last)).unwrap();
+            history.note_ingested(MemtableNumber(memtable));
+        }
+        let trimmed = history.clone();
+        let mut trim = Coroutine::new(move || trimmed.trim(Revision(9)).unwrap());
+        let mut write = Coroutine::new(move || history.write_pending());
+        assert!(matches!(trim.resume(), Progress::Suspended(Step::Name)));
+        assert!(matches!(write.resume(), Progress::Suspended(Step::Blocked)));
+        while let Progress::Suspended(_) = trim.resume() {}
+        assert!(matches!(write.resume(), Progress::Ended(Ok(()))));
     }
 
     #[test]

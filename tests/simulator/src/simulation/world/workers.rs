@@ -187,7 +187,7 @@ impl World {
                     _ => job.takes_us / STEPS_OF_A_JOB,
                 };
                 if step == Step::Blocked {
-                    mark("workers: one waited for the ingest of another");
+                    mark("workers: one waited for a lock of another");
                 }
                 if self.survives(id, Ok::<_, StoreError>(())).is_some() {
                     self.arrange_store_step(id, mean_us, StoreStep::Resume(worker, Some(step)));
