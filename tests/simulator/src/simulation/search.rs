@@ -3,13 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
 use super::stories::run_story_of;
+
+/// Time after which a search names a seed that still runs. That is no failure, because CI searches at idle priority.
+const LONG_RUN: Duration = Duration::from_secs(300);
 
 /// Result of a search.
 #[derive(Clone, Debug, Default)]
@@ -45,12 +50,22 @@ pub fn search_until(
     let lock = || found.lock().unwrap_or_else(PoisonError::into_inner);
     in_parallel(seeds.take_while(|_| !is_enough(&lock())), jobs, |seed| {
         let before = thread_cpu_seconds();
-        let outcome = run(seed);
+        let warn = || eprintln!("warning: seed {seed} has run for {LONG_RUN:?}, and may hang");
+        let outcome = warning_after(LONG_RUN, warn, || run(seed));
         lock().add(seed, outcome, thread_cpu_seconds() - before);
     });
     let mut found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
     found.failures.sort_by_key(|(seed, _)| *seed);
     found
+}
+
+/// Does the work, and calls `warn` on another thread if it still runs after `limit`.
+fn warning_after<T>(limit: Duration, warn: impl FnOnce() + Send, work: impl FnOnce() -> T) -> T {
+    thread::scope(|scope| {
+        let (_running, ended) = channel::<()>();
+        scope.spawn(move || (ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout)).then(warn));
+        work()
+    })
 }
 
 /// Does the work for each item, on `jobs` threads. Each thread takes the next item when it is free.
@@ -98,5 +113,22 @@ impl Found {
         if !outcome.violations.is_empty() {
             self.failures.push((seed, outcome));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_work_that_still_runs_gets_a_warning() {
+        let (warnings, warned) = channel();
+        let warn = || warnings.send(()).unwrap();
+        warning_after(LONG_RUN, warn, || ());
+        assert!(warned.try_recv().is_err());
+        assert_eq!(
+            warning_after(Duration::ZERO, warn, || warned.recv_timeout(LONG_RUN)),
+            Ok(())
+        );
     }
 }
