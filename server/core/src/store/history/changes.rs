@@ -38,7 +38,8 @@ impl<F: DiskFile> HistoryView<F> {
     ) -> Result<BTreeMap<Revision, Origin>, HistoryError> {
         let mut origins = BTreeMap::new();
         let mut open: Option<Events<F>> = None;
-        for &revision in revisions.range(self.oldest_kept().max(self.first_event())..) {
+        let intact = self.first_event().max(Revision(self.damaged_through.0 + 1));
+        for &revision in revisions.range(self.oldest_kept().max(intact)..) {
             let mut events = match open.take().filter(|events| events.is_near(revision)) {
                 Some(events) => events,
                 None => self.events(revision, Revision(u64::MAX), KeyRange::all())?,

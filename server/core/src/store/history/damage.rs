@@ -107,6 +107,17 @@ impl<F: DiskFile> Kept<F> {
         }
     }
 
+    /// The end of the last memtable that was given up as a whole, while its files wait for the repair; else 0.
+    pub(super) fn damaged_through(&self) -> Revision {
+        planted!("damaged_history_searched_until_its_flush" => return Revision(0));
+        let damaged = self.losses.being_replaced();
+        let memtables = self.memtables.iter().take_while(|g| Some(g.number) <= damaged);
+        let ends = memtables.map(|g| g.span().last);
+        ends.filter(|last| *last <= self.losses.floor)
+            .max()
+            .unwrap_or(Revision(0))
+    }
+
     fn find(&self, number: MemtableNumber) -> Option<Arc<MemtableHistory<F>>> {
         self.memtables.iter().find(|g| g.number == number).cloned()
     }

@@ -178,7 +178,14 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
 
     /// State of `key` at revision `at`, if the current record is newer.
     fn known_before(&self, key: &[u8], at: Revision) -> Result<Option<Slot<Value>>, StoreError> {
-        match self.view.explained(key, at)? {
+        // The layers have the last state of a damaged memtable. Only its blind puts ask for an earlier one, and
+        // the layers below it have that.
+        let damaged = self.view.damaged_through;
+        let explained = match at < damaged {
+            true => None,
+            false => self.view.explained_after(key, damaged, at)?,
+        };
+        match explained {
             Some(explained) => Ok(explained),
             None => Ok(self.layers.newest_at_or_below(key, at)?.map(Slot::into)),
         }

@@ -23,6 +23,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "past reads leave out a damaged memtable, but still accept its revisions",
     ),
     (
+        "damaged_history_searched_until_its_flush",
+        "reads of later revisions search a damaged memtable, and are refused until it is flushed",
+    ),
+    (
         "damaged_history_given_up_only_in_memory",
         "the replaced values of a damaged memtable are deleted, while its files stay",
     ),

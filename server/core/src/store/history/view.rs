@@ -28,6 +28,8 @@ pub struct HistoryView<F> {
     /// The first memtable whose history is readable.
     readable_from: MemtableNumber,
     oldest_kept: Revision,
+    /// See [`Kept::damaged_through`].
+    pub(super) damaged_through: Revision,
 }
 
 impl<F> Clone for HistoryView<F> {
@@ -35,6 +37,7 @@ impl<F> Clone for HistoryView<F> {
         HistoryView {
             memtables: self.memtables.clone(),
             readable_from: self.readable_from,
+            damaged_through: self.damaged_through,
             oldest_kept: self.oldest_kept,
         }
     }
@@ -46,6 +49,7 @@ impl<F: DiskFile> HistoryView<F> {
             memtables: kept.memtables.clone(),
             readable_from: kept.readable_from,
             oldest_kept: kept.oldest_readable(),
+            damaged_through: kept.damaged_through(),
         }
     }
 
@@ -149,7 +153,17 @@ impl<F: DiskFile> HistoryView<F> {
     /// # Errors
     /// If the disk fails or a file is damaged.
     pub fn explained(&self, key: &[u8], at: Revision) -> Result<Option<Option<Slot<Value>>>, StoreError> {
-        if let Some(slot) = self.newest_event(key, at)? {
+        self.explained_after(key, Revision(0), at)
+    }
+
+    /// Like [`HistoryView::explained`], but only with the events after revision `from`.
+    pub(super) fn explained_after(
+        &self,
+        key: &[u8],
+        from: Revision,
+        at: Revision,
+    ) -> Result<Option<Option<Slot<Value>>>, StoreError> {
+        if let Some(slot) = self.newest_event_after(key, from, at)? {
             return Ok(Some(Some(slot.into())));
         }
         let image = self.first_image_after(key, at)?;

@@ -176,6 +176,59 @@ fn the_latest_changes_are_read_although_several_older_files_are_damaged() {
     }
 }
 
+/// The pages that need no revision before [`LAST`]: each state, and the changes of each key.
+fn pages_from_the_last(applier: &Applier) -> Vec<PageOutcome> {
+    let to = applier.hold().revision();
+    let changes = (0..3).map(|number| {
+        let wanted = PageContent::History(HistoryWanted {
+            query: HistoryQuery::Key(Bytes::copy_from_slice(&key(number))),
+            to,
+            oldest_kept: Revision(LAST),
+            max_items: 100,
+        });
+        let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
+        let mut read = PageReader::default()
+            .read(applier.history(), state, page, &wanted)
+            .unwrap();
+        // Only the damaged events have the earlier authors and times.
+        if let PageOutcome::History(found) = &mut read {
+            found.origins.retain(|revision, _| revision.0 > LAST);
+        }
+        read
+    });
+    let states = (LAST..=to.0).map(|at| page(applier, PageAt::Revision(Revision(at))).unwrap());
+    changes.chain(states).collect()
+}
+
+#[test]
+fn later_history_is_read_before_the_flush_of_a_damaged_memtable() {
+    for later in 0..8 {
+        let mut applier = written();
+        if later > 0 {
+            applier.freeze();
+        }
+        for revision in LAST + 1..=LAST + later {
+            applier.apply(
+                revision,
+                &put(&key(revision), &value(revision), Condition::Always, None),
+            );
+        }
+        let intact = pages_from_the_last(&applier);
+        assert!(
+            intact
+                .iter()
+                .all(|page| matches!(page, PageOutcome::Read(_) | PageOutcome::History(_)))
+        );
+        for offset in 70..1000 {
+            applier.disk().flip_bit(&file(4, "events"), offset, 1).unwrap();
+        }
+        let lost = page(&applier, PageAt::Revision(Revision(LAST - 1))).unwrap();
+        assert!(matches!(lost, PageOutcome::Compacted { .. }), "{lost:?}");
+        assert!(applier.history().take_repair().unwrap().needs_flush);
+        assert_eq!(pages_from_the_last(&applier), intact, "{later} later changes");
+    }
+}
+
 #[test]
 fn a_start_gives_up_damaged_and_missing_files_also_after_a_crash_in_that() {
     type Fault = fn(&SimulatedDisk, &str);
