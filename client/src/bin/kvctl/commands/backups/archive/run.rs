@@ -303,11 +303,11 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     /// Reads one page, and stores a segment if one is due. Returns whether the page has reached the present.
     async fn copy_page(&self, recorder: &mut Recorder, is_demanded: bool) -> Result<bool, Trouble> {
         let request = recorder.request();
-        let read = async || match self.changes(request).await? {
-            None => Ok(self.changes_elsewhere(request).await),
-            page => Ok(page),
+        let (answer, is_from_elsewhere) = match self.persist(async || self.changes(request).await).await? {
+            None => (self.changes_elsewhere(request).await, true),
+            answer => (answer, false),
         };
-        let Some(OwnedPage { page, leases }) = self.persist(read).await? else {
+        let Some(OwnedPage { page, leases }) = answer else {
             say("the cluster no longer has the next changes: the archive gets a gap, and a new full backup");
             self.store(recorder.skip_gap()).await?;
             return Ok(false);
@@ -318,7 +318,10 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         }
         if let Some(end) = recorder.end_before_outage(&page)
             && self
-                .persist(async || self.was_rewritten(end, &page, request.known).await)
+                .persist(async || {
+                    self.was_rewritten(end, &page, is_from_elsewhere, request.known)
+                        .await
+                })
                 .await?
         {
             say(&format!(

@@ -19,17 +19,19 @@ const LONGEST_COMMIT_US: u64 = 5_000_000;
 
 impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     /// Returns whether the cluster has another change at the end of the archive, which the page `next` follows. `known`
-    /// keeps the tables out of its answer.
+    /// keeps the tables out of its answer. `is_from_elsewhere`: the node that is asked first lacked that page.
     pub(super) async fn was_rewritten(
         &self,
         end: Point,
         next: &ChangePage,
+        is_from_elsewhere: bool,
         known: Option<Digests>,
     ) -> Result<bool, Trouble> {
         let before = ChangeCursor::after(Revision(end.revision.0.saturating_sub(1)));
         let after = Some((self.source, before));
         let request = ChangesRequest { after, known };
         let answer = match self.changes(request).await? {
+            None if is_from_elsewhere => self.changes_elsewhere(request).await,
             // The last change of an idle cluster can be older than all history. A wait for a node that is down would
             // then delay the archive after each failover.
             None => self.cluster.changes_of_any(request).await.unwrap_or_default(),

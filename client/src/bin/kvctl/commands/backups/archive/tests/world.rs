@@ -391,6 +391,8 @@ pub(super) struct World {
     pub(super) backup_asked_us: Cell<u64>,
     /// While this is true, the node that is asked first has no history.
     pub(super) first_lacks_history: Cell<bool>,
+    /// Whether the next request to all nodes fails. Every second one does while the first node has no history.
+    others_fail: Cell<bool>,
 }
 
 impl World {
@@ -418,6 +420,7 @@ impl World {
             faults: Faults::new(!seed),
             holds_backups: Cell::new(false),
             first_lacks_history: Cell::new(false),
+            others_fail: Cell::new(false),
             backup_asked_us: Cell::new(0),
         }
     }
@@ -443,6 +446,10 @@ impl Cluster for World {
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
         self.step().await?;
+        if self.others_fail.take() {
+            return Err(Error::NoLeader(Failure::new(ErrorCode::NoLeader, "no leader")));
+        }
+        self.others_fail.set(self.first_lacks_history.get());
         Ok(self.model.borrow_mut().page(request).ok().map(OwnedPage::from))
     }
 
