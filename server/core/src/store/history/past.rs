@@ -178,14 +178,8 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
 
     /// State of `key` at revision `at`, if the current record is newer.
     fn known_before(&self, key: &[u8], at: Revision) -> Result<Option<Slot<Value>>, StoreError> {
-        // The layers have the last state of a damaged memtable. Only its blind puts ask for an earlier one, and
-        // the layers below it have that.
-        let damaged = self.view.damaged_through;
-        let explained = match at < damaged {
-            true => None,
-            false => self.view.explained_after(key, damaged, at)?,
-        };
-        match explained {
+        // The layers have the last state of a damaged memtable, and its earlier states are refused.
+        match self.view.explained_after(key, self.view.damaged_through, at)? {
             Some(explained) => Ok(explained),
             None => Ok(self.layers.newest_at_or_below(key, at)?.map(Slot::into)),
         }

@@ -256,7 +256,11 @@ impl<F: DiskFile> HistoryView<F> {
         let found = match (begun.checked_sub(1), readable.first()) {
             (Some(last), _) => {
                 let memtable = &readable[last];
-                let found = memtable.newest_by(log_time_us)?;
+                let span = memtable.span();
+                let found = match span.last <= self.damaged_through && span.last_log_time_us <= log_time_us {
+                    true => Some(span.last),
+                    false => memtable.newest_by(log_time_us)?,
+                };
                 let found = found.or_else(|| memtable.ends_without_events());
                 found.unwrap_or_else(|| memtable.span().before)
             }

@@ -196,7 +196,8 @@ fn pages_from_the_last(applier: &Applier) -> Vec<PageOutcome> {
         }
         read
     });
-    let states = (LAST..=to.0).map(|at| page(applier, PageAt::Revision(Revision(at))).unwrap());
+    let places = (LAST..=to.0).flat_map(|at| [PageAt::Revision(Revision(at)), PageAt::LogTime(at * 1000)]);
+    let states = places.map(|at| page(applier, at).unwrap());
     changes.chain(states).collect()
 }
 
