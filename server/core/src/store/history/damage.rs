@@ -234,8 +234,15 @@ impl<D: Disk> History<D> {
         };
         let span = damaged.span();
         planted!("damaged_history_given_up_only_in_memory" => return Ok(Some((pending, span.last))));
-        let emptied = empty(disk, (store, first), span.last, span.last_log_time_us);
-        let emptied = emptied.and_then(|()| open_flushed(disk, store, first));
+        let replace = || {
+            empty(disk, (store, first), span.last, span.last_log_time_us)?;
+            open_flushed(disk, store, first)
+        };
+        // The new files can be damaged too. Only a disk that damages them twice stops the node.
+        let emptied = match replace() {
+            Err(StoreError::Damaged { .. }) => replace(),
+            emptied => emptied,
+        };
         let emptied = Arc::new(self.shared.stop_on_error(emptied)?);
         self.shared
             .change(|kept| Arc::make_mut(&mut kept.memtables)[0] = emptied);
