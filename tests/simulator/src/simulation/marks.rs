@@ -175,7 +175,6 @@ const OWN: &[&str] = &[
     "workers: crash between two steps of a flush",
     "workers: crash between two steps of the history thread",
     "workers: crash between two steps of the receipt of a snapshot",
-    "workers: one waited for a lock of another",
 ];
 
 /// Marks of the consensus core and the server, from their sources.

@@ -4,6 +4,8 @@
 use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
 
+use raftkv_raft::simulation::mark;
+
 /// The place of a suspended worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -55,15 +57,22 @@ impl Drop for OneStep {
     }
 }
 
+fn is_held_by_a_worker(mutex: &Mutex<()>) -> bool {
+    SUSPEND.get().is_some() && matches!(mutex.try_lock(), Err(TryLockError::WouldBlock))
+}
+
 /// Lets others run while a suspended worker of this thread holds the lock.
 pub(crate) fn wait_for(mutex: &Mutex<()>) {
-    while SUSPEND.get().is_some() && matches!(mutex.try_lock(), Err(TryLockError::WouldBlock)) {
+    while is_held_by_a_worker(mutex) {
         pause(Step::Blocked);
     }
 }
 
-/// Takes a lock that a suspended worker of this thread may hold.
+/// Takes a lock of the LSM store that a suspended worker of this thread may hold for its ingest.
 pub(crate) fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
+    if is_held_by_a_worker(mutex) {
+        mark("workers: one waited for the ingest of another");
+    }
     wait_for(mutex);
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

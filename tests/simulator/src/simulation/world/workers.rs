@@ -186,9 +186,6 @@ impl World {
                     Step::Commit => job.takes_us / 2,
                     _ => job.takes_us / STEPS_OF_A_JOB,
                 };
-                if step == Step::Blocked {
-                    mark("workers: one waited for a lock of another");
-                }
                 if self.survives(id, Ok::<_, StoreError>(())).is_some() {
                     self.arrange_store_step(id, mean_us, StoreStep::Resume(worker, Some(step)));
                 }
