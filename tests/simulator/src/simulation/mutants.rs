@@ -74,7 +74,8 @@ pub fn hunt(
         hunt.runs += 1;
         Some((place, seeds.start + hunt.runs - 1))
     });
-    in_parallel(turns, jobs, |(place, seed)| {
+    let name = |&(place, seed): &(usize, u64)| format!("seed {seed} with {}", names[place]);
+    in_parallel(turns, jobs, name, |(place, seed)| {
         let before = thread_cpu_seconds();
         let broken = run_worlds(seed, Some(names[place])).broken();
         let is_fault = broken.is_some() && run_worlds(seed, None).broken().is_some();

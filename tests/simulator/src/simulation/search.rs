@@ -13,7 +13,7 @@ use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
 use super::stories::run_story_of;
 
-/// Time after which a search names a seed that still runs. That is no failure, because CI searches at idle priority.
+/// Time after which a warning names work that still runs. That is no failure, because CI searches at idle priority.
 const LONG_RUN: Duration = Duration::from_secs(300);
 
 /// Result of a search.
@@ -48,10 +48,11 @@ pub fn search_until(
 ) -> Found {
     let found = Mutex::new(Found::default());
     let lock = || found.lock().unwrap_or_else(PoisonError::into_inner);
-    in_parallel(seeds.take_while(|_| !is_enough(&lock())), jobs, |seed| {
+    let open = seeds.take_while(|_| !is_enough(&lock()));
+    let name = |seed: &u64| format!("seed {seed}");
+    in_parallel(open, jobs, name, |seed| {
         let before = thread_cpu_seconds();
-        let warn = || eprintln!("warning: seed {seed} has run for {LONG_RUN:?}, and may hang");
-        let outcome = warning_after(LONG_RUN, warn, || run(seed));
+        let outcome = run(seed);
         lock().add(seed, outcome, thread_cpu_seconds() - before);
     });
     let mut found = found.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -69,12 +70,23 @@ fn warning_after<T>(limit: Duration, warn: impl FnOnce() + Send, work: impl FnOn
 }
 
 /// Does the work for each item, on `jobs` threads. Each thread takes the next item when it is free.
-pub fn in_parallel<T>(items: impl Iterator<Item = T> + Send, jobs: usize, work: impl Fn(T) + Sync) {
+/// A warning has the `name` of an item that takes very long.
+pub fn in_parallel<T>(
+    items: impl Iterator<Item = T> + Send,
+    jobs: usize,
+    name: impl Fn(&T) -> String + Sync,
+    work: impl Fn(T) + Sync,
+) {
+    let work = |item| {
+        let name = name(&item);
+        let warn = || eprintln!("warning: {name} has run for {LONG_RUN:?}, and may hang");
+        warning_after(LONG_RUN, warn, || work(item));
+    };
     let items = Mutex::new(items.fuse());
     let next = || items.lock().unwrap_or_else(PoisonError::into_inner).next();
     thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
-            scope.spawn(|| std::iter::from_fn(next).for_each(&work));
+            scope.spawn(|| std::iter::from_fn(next).for_each(work));
         }
     });
 }

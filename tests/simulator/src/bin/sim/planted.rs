@@ -25,7 +25,8 @@ fn rows(arguments: &Arguments, is_wanted: fn(&Reproducer) -> bool) -> Result<Vec
 /// Prints one line for each row, and returns whether all have passed.
 fn check_each(rows: &[Row], jobs: usize, check: impl Fn(&Row) -> Result<String, String> + Sync) -> bool {
     let failed = AtomicUsize::new(0);
-    in_parallel(rows.iter(), jobs, |row| {
+    let name = |row: &&Row| row.bug.to_owned();
+    in_parallel(rows.iter(), jobs, name, |row| {
         let before = thread_cpu_seconds();
         let result = check(row);
         let seconds = thread_cpu_seconds() - before;

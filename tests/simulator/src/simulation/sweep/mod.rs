@@ -89,7 +89,8 @@ impl Sweep {
         let crashes = &crashes[bound(part)..bound(part + 1)];
         let failure = OnceLock::new();
         let open = crashes.iter().take_while(|_| failure.get().is_none());
-        in_parallel(open, jobs, |point| {
+        let name = |point: &&CrashPoint| format!("{point:?}");
+        in_parallel(open, jobs, name, |point| {
             if let Err(failed) = run_one(self.crashing(*point), mutant) {
                 failure.get_or_init(|| failed);
             }
