@@ -367,8 +367,13 @@ impl<F: DiskFile> MemtableHistory<F> {
     }
 
     /// Last revision of the last batch with a log time of at most `log_time_us`; `None` if all batches are
-    /// later.
+    /// later. A memtable without events counts as one batch.
     pub(super) fn newest_by(&self, log_time_us: u64) -> Result<Option<Revision>, StoreError> {
+        // The last batch needs no file, which may be damaged.
+        let span = self.span();
+        if span.last_log_time_us <= log_time_us {
+            return Ok(Some(span.last));
+        }
         let (pending, file) = self.read(|events| match events {
             Events::Sealed(sealed) => {
                 let strides = sealed.strides.clone();

@@ -256,12 +256,7 @@ impl<F: DiskFile> HistoryView<F> {
         let found = match (begun.checked_sub(1), readable.first()) {
             (Some(last), _) => {
                 let memtable = &readable[last];
-                let span = memtable.span();
-                let found = match span.last <= self.damaged_through && span.last_log_time_us <= log_time_us {
-                    true => Some(span.last),
-                    false => memtable.newest_by(log_time_us)?,
-                };
-                let found = found.or_else(|| memtable.ends_without_events());
+                let found = memtable.newest_by(log_time_us)?;
                 found.unwrap_or_else(|| memtable.span().before)
             }
             (None, Some(first)) if self.begins_by(first, log_time_us) => first.span().before,
