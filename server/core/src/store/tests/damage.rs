@@ -1,9 +1,13 @@
 //! Damaged history is given up: each read is right or refused, also after a crash in the repair.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use raftkv_protocol::{Condition, Revision, Shape};
 
 use super::rig::{Applier, put};
+use crate::disk::simulated::WriteFault;
+use crate::disk::simulated::steps::{Step, suspend_with};
 use crate::disk::{Disk, DiskFile, SimulatedDisk};
 use crate::store::base::Base;
 use crate::store::history::{Direction, History, HistoryError, HistoryFile, KeyRange};
@@ -43,6 +47,11 @@ fn written() -> Applier {
     applier
 }
 
+fn read_page(applier: &Applier, wanted: &PageContent) -> Result<PageOutcome, StoreError> {
+    let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
+    PageReader::default().read(applier.history(), state, page, wanted)
+}
+
 fn page(applier: &Applier, at: PageAt) -> Result<PageOutcome, StoreError> {
     let wanted = PageContent::Records(PageWanted {
         range: KeyRange::all(),
@@ -52,8 +61,7 @@ fn page(applier: &Applier, at: PageAt) -> Result<PageOutcome, StoreError> {
         max_bytes: 9999,
         at,
     });
-    let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
-    PageReader::default().read(applier.history(), state, page, &wanted)
+    read_page(applier, &wanted)
 }
 
 /// Checks the state, the event and the previous record of each revision. Returns the last one with a refusal.
@@ -143,6 +151,40 @@ fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
     }
 }
 
+/// Damages the second memtable, and repairs it on a disk that loses its next `lost` writes.
+fn repair_with_lost_writes(applier: &Applier, lost: usize) -> Result<(), StoreError> {
+    thread_local! {
+        static LOSING: RefCell<Vec<SimulatedDisk>> = const { RefCell::new(Vec::new()) };
+    }
+    applier.disk().flip_bit(&file(2, "events"), 70, 1).unwrap();
+    assert_eq!(last_refused(applier), 9);
+    LOSING.set(vec![applier.disk().clone(); lost]);
+    suspend_with(Some(|step| {
+        if step == Step::Write
+            && let Some(disk) = LOSING.with_borrow_mut(Vec::pop)
+        {
+            disk.spoil_write_after(0, WriteFault::Lost);
+        }
+    }));
+    let repaired = applier.history().finish_repair(applier.base());
+    suspend_with(None);
+    assert!(LOSING.take().is_empty());
+    repaired
+}
+
+#[test]
+fn a_repair_writes_its_two_files_once_more_and_then_stops() {
+    let applier = written();
+    repair_with_lost_writes(&applier, 2).unwrap();
+    assert!(applier.history().take_repair().unwrap().is_done);
+    assert_eq!(last_refused(&applier), 9);
+
+    let applier = written();
+    let failed = repair_with_lost_writes(&applier, 4);
+    assert!(matches!(failed, Err(StoreError::Damaged { .. })), "{failed:?}");
+    assert!(applier.history().write_pending().is_err());
+}
+
 #[test]
 fn the_latest_changes_are_read_although_several_older_files_are_damaged() {
     let mut applier = written();
@@ -166,11 +208,7 @@ fn the_latest_changes_are_read_although_several_older_files_are_damaged() {
         oldest_kept: Revision(1),
         max_items: 100,
     });
-    let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
-    match PageReader::default()
-        .read(applier.history(), state, page, &wanted)
-        .unwrap()
-    {
+    match read_page(&applier, &wanted).unwrap() {
         PageOutcome::History(found) => assert_eq!((found.from, found.to), (Revision(18), Revision(19))),
         other => panic!("{other:?}"),
     }
@@ -186,10 +224,7 @@ fn pages_from_the_last(applier: &Applier) -> Vec<PageOutcome> {
             oldest_kept: Revision(LAST),
             max_items: 100,
         });
-        let (state, page) = (applier.hold(), (PageNumber(1), Keep::Nothing));
-        let mut read = PageReader::default()
-            .read(applier.history(), state, page, &wanted)
-            .unwrap();
+        let mut read = read_page(applier, &wanted).unwrap();
         // Only the damaged events have the earlier authors and times.
         if let PageOutcome::History(found) = &mut read {
             found.origins.retain(|revision, _| revision.0 > LAST);
