@@ -3,8 +3,14 @@
 use super::*;
 
 /// Restarts the cluster without its last `lost` revisions, makes `new` ones, and returns the number of gaps in the archive.
-async fn gaps_after(world: World, (lost, new): (u64, u64), keeps_running: bool) -> usize {
-    let storage = Memory::new(1);
+async fn gaps_after(
+    seed: u64,
+    (lost, new): (u64, u64),
+    keeps_running: bool,
+    first_lacks_history: bool,
+) -> usize {
+    let (storage, world) = (Memory::new(seed), World::new(seed));
+    world.first_lacks_history.set(first_lacks_history);
     let work = async {
         write_slowly(&storage, &world, 4).await;
         // This setback makes the last change look later than the end of the archive.
@@ -35,7 +41,7 @@ async fn an_archive_never_joins_two_histories() {
     for (seed, revisions) in (0..).zip([(6, 6), (6, 7), (1, 1), (6, 30)]) {
         for keeps_running in [false, true] {
             assert_eq!(
-                gaps_after(World::new(seed), revisions, keeps_running).await,
+                gaps_after(seed, revisions, keeps_running, false).await,
                 1,
                 "{revisions:?}"
             );
@@ -46,16 +52,26 @@ async fn an_archive_never_joins_two_histories() {
 #[tokio::test]
 async fn a_node_without_history_hides_no_fork() {
     for keeps_running in [false, true] {
-        let world = World::new(1);
-        world.first_lacks_history.set(true);
-        assert_eq!(gaps_after(world, (6, 7), keeps_running).await, 1);
+        assert_eq!(gaps_after(1, (6, 7), keeps_running, true).await, 1);
     }
+}
+
+#[tokio::test]
+async fn the_archive_of_an_idle_cluster_does_not_wait_for_a_node_that_is_down() {
+    let (storage, world) = (Memory::new(1), World::new(1));
+    losses::without_regular_backups(&storage, &world, write_slowly(&storage, &world, 4)).await;
+    let last = world.model.borrow().revision();
+    world.model.borrow_mut().trimmed = last;
+    world.outage.set(2);
+    losses::without_regular_backups(&storage, &world, write_slowly(&storage, &world, 1)).await;
+    assert_eq!(world.outage.get(), 1, "the other nodes are asked once");
+    assert_eq!(intervals(&catalog(&storage).await.chains).len(), 1);
 }
 
 #[tokio::test]
 async fn a_restart_after_a_setback_of_the_clock_leaves_no_gap() {
     for keeps_running in [false, true] {
-        assert_eq!(gaps_after(World::new(1), (0, 3), keeps_running).await, 0);
+        assert_eq!(gaps_after(1, (0, 3), keeps_running, false).await, 0);
     }
 }
 

@@ -393,6 +393,8 @@ pub(super) struct World {
     pub(super) first_lacks_history: Cell<bool>,
     /// Whether the next request to all nodes fails. Every second one does while the first node has no history.
     others_fail: Cell<bool>,
+    /// The number of further requests to all nodes that fail, because one is down.
+    pub(super) outage: Cell<u32>,
 }
 
 impl World {
@@ -421,6 +423,7 @@ impl World {
             holds_backups: Cell::new(false),
             first_lacks_history: Cell::new(false),
             others_fail: Cell::new(false),
+            outage: Cell::new(0),
             backup_asked_us: Cell::new(0),
         }
     }
@@ -446,7 +449,8 @@ impl Cluster for World {
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
         self.step().await?;
-        if self.others_fail.take() {
+        let is_down = self.outage.replace(self.outage.get().saturating_sub(1)) > 0;
+        if self.others_fail.take() || is_down {
             return Err(Error::NoLeader(Failure::new(ErrorCode::NoLeader, "no leader")));
         }
         self.others_fail.set(self.first_lacks_history.get());
