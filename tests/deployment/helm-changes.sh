@@ -46,6 +46,7 @@ set_password() { prints '*patched' kubectl patch secret raftkv-root --patch "{\"
 run_page() {
     local commands
     commands=$(from_page "${3:-kubernetes.md}" "$1" "$2")
+    commands=${commands//kubectl delete pod\/raftkv-0 --timeout=2m/delete_pods raftkv-0}
     eval "${commands//deploy\/helm/$chart}" >"$work/page.log"
 }
 add_claim() {
