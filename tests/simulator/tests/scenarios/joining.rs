@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Address, ErrorCode};
+use raftkv_protocol::{Address, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, PeerMessage};
 
-use super::cluster::{Cluster, address, code, config, name};
-use super::members::{is_ready, joiner, remove, replace, three_and, why_not_ready, write};
+use super::cluster::{Cluster, Moves, address, code, config, name};
+use super::members::{add_held, is_ready, joiner, remove, replace, three_and, why_not_ready, write};
 use raftkv_core::replica::LogEvent;
 
 fn count(cluster: &Cluster, machine: usize, wanted: &LogEvent) -> usize {
@@ -97,4 +97,36 @@ fn all_members_move_at_once_and_find_each_other_by_their_flags() {
         cluster.run_until("all are ready", Cluster::all_ready);
         write(&mut cluster, 1, "after");
     }
+}
+
+/// The notice of a removal is final, but the next leader can drop an uncommitted one.
+#[test]
+fn a_late_join_request_reveals_no_uncommitted_removal() {
+    let mut cluster = three_and(vec![joiner(4, 1)], 420);
+    cluster.start(3);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
+    cluster.run_for(Duration::from_secs(1));
+    let leader = cluster.leader().expect("a leader");
+    let has_learner = |cluster: &Cluster, machine: usize| {
+        let raft = cluster.node(machine).raft().expect("a log");
+        !raft.configuration().learners.is_empty()
+    };
+
+    cluster.set_apart(&[[leader, (leader + 1) % 3], [leader, (leader + 2) % 3]]);
+    cluster.ask(leader, remove(name(4)));
+    cluster.run_until("the removal is appended", |cluster| !has_learner(cluster, leader));
+    let request = MembershipMessage::JoinRequest(JoinRequest {
+        introduction: cluster.settings(3).introduction.clone(),
+        way: JoinRequestPath::Relayed,
+    });
+    cluster.inject(leader, PeerMessage::Membership(request));
+    cluster.run_until("another node leads", |cluster| {
+        cluster.leader().is_some_and(|next| next != leader)
+    });
+    cluster.set_apart(&[]);
+    cluster.run_until("the removal is dropped", |cluster| has_learner(cluster, leader));
+
+    assert!(!cluster.node(3).is_removed());
+    write(&mut cluster, 3, "through the learner");
 }

@@ -23,9 +23,12 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 
 impl Core {
-    /// Notifies a node that its identity was removed, which applies to every incarnation.
+    /// Notifies a node that its identity was removed, which applies to every incarnation. The notice is final, so it
+    /// waits for the commit: the next leader can drop an uncommitted removal.
     pub(crate) fn tell_removed(&self, identity: NodeId, at: &Address, out: &mut Outbox) {
-        self.tell_status((identity, 0), MembershipStatus::Removed, at, out);
+        if self.members.as_of(self.raft.commit()).was_removed(identity) {
+            self.tell_status((identity, 0), MembershipStatus::Removed, at, out);
+        }
     }
 
     /// Tells one incarnation of a node whether it is welcome.
