@@ -35,9 +35,10 @@ impl Store {
         }
     }
 
-    /// Returns whether the active memtable is within the memory for all memtables, whatever the disk allows.
+    /// Returns whether the active memtable is within its half of the memory, whatever the disk allows. The other half
+    /// is for the memtable before it, and during its own flush for the one after it.
     pub(crate) fn fits_in_memory(&self) -> bool {
-        self.memtables_bytes().1 < self.config.memtables_bytes
+        self.memtables_bytes().1 < self.config.memtable_bytes()
     }
 
     /// The budget of the memtables if the bulk of large values is charged `extra` more times, in bytes.
