@@ -150,8 +150,8 @@ pub(crate) struct Observer {
     rosters: roster::Rosters,
     rejoins: rejoins::Rejoins,
     confirmations: confirmations::Confirmations,
-    /// Highest revision up to which a flush discarded history for lack of space. Its node may report this,
-    /// whatever the cluster agreed to keep.
+    /// Highest revision up to which history was discarded for lack of space, or by a trim whose entry a
+    /// recovery has lost. A node may report this, whatever the cluster agreed to keep.
     past_given_up: u64,
     /// Attempts that were reported as failed. They must never have an effect (I18).
     failed_attempts: HashSet<Attempt>,

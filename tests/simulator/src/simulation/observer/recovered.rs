@@ -31,6 +31,8 @@ pub(crate) struct Recovery<'a> {
     pub(crate) revision: u64,
     /// Offset from the index of an entry to the id of a lease or session that it creates, from now on.
     pub(crate) names_from: u64,
+    /// Revision after which the events in the directory began before the recovery.
+    pub(crate) history_from: u64,
     /// Entry 1 of the new cluster.
     pub(crate) bootstrap: &'a Entry,
     /// First entry of the new cluster after the old log.
@@ -72,10 +74,17 @@ impl Observer {
             mark("operators: a cluster was recovered whose log held what nobody had decided");
         }
         self.state_hashes.retain(|index, _| *index <= common);
+        let agreed = self.model.oldest_kept();
         self.model = Model::new(cluster_version_in);
         for Undecided { entry, since } in &entries {
             let moment = self.moment_of(entry, *since);
             self.model.apply(entry, moment);
+        }
+        // A node may apply a committed trim before its own log holds it durably (R29). A recovery then loses the
+        // entry, and the files stay deleted. A trim deletes only files that end before its revision.
+        let trimmed = recovery.history_from.min(agreed.saturating_sub(1));
+        if trimmed >= self.model.oldest_kept() {
+            self.past_given_up = self.past_given_up.max(trimmed);
         }
         drop(self.model.take_ended());
         self.model.leap(recovery.revision, recovery.names_from);

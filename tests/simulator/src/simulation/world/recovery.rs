@@ -126,6 +126,7 @@ impl World {
             history: &history,
             store: plan.store.config(),
         };
+        let history_from = history.view().first_event().0 - 1;
         let version = stored_version(&restored);
         recovery::fold_log_into_base(&log.reader(), restored, &files)?;
         drop(log);
@@ -140,11 +141,11 @@ impl World {
         let members = begun.membership.encode_at(version);
         let payload = stored.map(|entry| entry.payload);
         let payload = payload.filter(|payload| payload.starts_with(&members));
-        self.tell_recovered(node, &begun, &payload.unwrap_or(members));
+        self.tell_recovered(node, &begun, &payload.unwrap_or(members), history_from);
         Ok(())
     }
 
-    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew, payload: &Bytes) {
+    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew, payload: &Bytes, history_from: u64) {
         let bootstrap = EntryId {
             term: Term(1),
             index: Index::FIRST,
@@ -166,6 +167,7 @@ impl World {
             base: begun.base,
             revision: begun.revision.0,
             names_from: begun.names_from,
+            history_from,
             bootstrap: &entry_at(bootstrap),
             configuration: &entry_at(first),
         };
