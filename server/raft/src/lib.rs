@@ -160,6 +160,8 @@ mod apply;
 mod change;
 mod config;
 mod inspect;
+#[doc(hidden)]
+pub mod internal;
 mod lease;
 mod log;
 mod membership;

@@ -2,6 +2,7 @@
 
 use crate::harness::lone::{Lone, accepted, heartbeat, messages, round_answered, vote_request};
 use crate::harness::{Durable, Group, command, id, index, nodes, voters};
+use raftkv_raft::internal::transfer_to_any;
 use raftkv_raft::{
     Campaign, Configuration, Message, NodeId, ProposeError, RoleName, StepDown, Term, Time, TransferError,
     Transition,
@@ -201,6 +202,28 @@ fn r66_configuration_changes_wait_for_the_transfer() {
         leader.change(&[1, 2], &[]),
         Err(raftkv_raft::ChangeError::TransferUnderWay { target })
     );
+}
+
+#[test]
+fn r66_an_outgoing_voter_takes_over_only_if_no_other_can() {
+    for (unable, target) in [(None, 2), (Some(NodeId(2)), 3)] {
+        let mut leader = leader();
+        leader.hear(3, 2, accepted(2));
+        leader.change(&[1, 2], &[3]).unwrap();
+        leader.persist();
+        leader.hear(3, 2, accepted(3));
+        let now = leader.now;
+        assert_eq!(transfer_to_any(leader.raft(), now, |_| false), None);
+        let chosen = transfer_to_any(leader.raft(), now, |peer| Some(peer.peer) != unable);
+        assert_eq!(chosen, Some(NodeId(target)));
+        assert_eq!(leader.raft().transfer_target(), chosen);
+        assert_eq!(
+            hand_overs(leader.sends()),
+            usize::from(target == 3),
+            "only 3 has the whole log"
+        );
+        assert_eq!(transfer_to_any(leader.raft(), now, |_| true), None);
+    }
 }
 
 #[test]

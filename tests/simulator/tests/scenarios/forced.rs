@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use raftkv_core::replica::{Finding, Hashes, Quarantine};
 use raftkv_protocol::{Consistency, ErrorCode, Force, MemberCommand, Request};
+use raftkv_raft::{Index, RoleName};
 
 use super::cluster::{Cluster, code, config, found, get, name};
+use super::flushes::{tiny, write_many};
 use super::members::{add_held, is_ready, joiner, refusal, three_and, voters, write};
 
 fn removed_by_force(number: usize) -> Request {
@@ -74,4 +77,41 @@ fn node_that_has_no_log_yet_does_not_vote_even_by_force() {
     assert_eq!(voters(&cluster), ["node1", "node2"]);
     let read = cluster.call(1, get("before", Consistency::Linearizable));
     assert!(found(&read).is_some());
+}
+
+/// The other voter that stays needs a snapshot, and a leader in quarantine sends none.
+#[test]
+fn r66_a_quarantined_leader_lets_an_outgoing_voter_complete_the_change() {
+    let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 292);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all are ready", Cluster::all_ready);
+    let odd = cluster.leader().unwrap();
+    let (lagging, leaving) = ((odd + 1) % 3, (odd + 2) % 3);
+    cluster.kill(lagging);
+    write_many(&mut cluster, &[odd], 100);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.call(odd, removed_by_force(leaving + 1));
+    cluster.kill(leaving);
+    cluster.kill(odd);
+
+    let quarantine = Quarantine {
+        found_at: Index::FIRST,
+        finding: Finding::Effects {
+            agreed: None,
+            hashes: Hashes { own: 1, majority: 2 },
+        },
+    };
+    cluster.start_with(odd, |start| {
+        start.restored.as_mut().unwrap().quarantine = Some(quarantine)
+    });
+    cluster.start(lagging);
+    cluster.run_until("the node in quarantine leads", |cluster| {
+        cluster.node(odd).raft().unwrap().role() == RoleName::Leader
+    });
+    cluster.start(leaving);
+
+    cluster.run_until("the intact voter leads", |cluster| {
+        cluster.leader() == Some(lagging)
+    });
+    write(&mut cluster, lagging, "after");
 }

@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use raftkv_protocol::internal::{FoundRows, Pieces, WantedRows};
 use raftkv_protocol::{NodeId, Repair, RepairKind, RepairStep};
+use raftkv_raft::internal::transfer_to_any;
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, EntryId, Index, RoleName, Time};
 
@@ -317,12 +318,10 @@ impl StateRepair {
             return;
         }
         self.passed_over.retain(|_, until| now < *until);
-        let successor = core
-            .raft
-            .best_successor_of(now, |peer| !self.passed_over.contains_key(&peer.peer));
-        if let Some(successor) = successor
-            && core.raft.transfer(now, successor).is_ok()
-        {
+        let successor = transfer_to_any(&mut core.raft, now, |peer| {
+            !self.passed_over.contains_key(&peer.peer)
+        });
+        if let Some(successor) = successor {
             mark("damaged leader hands over");
             self.pass_over(core, now, successor);
         }

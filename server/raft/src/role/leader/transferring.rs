@@ -1,6 +1,7 @@
 //! Transfer of leadership (thesis 3.10, R66, R67).
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use super::Leader;
 use crate::progress::State;
@@ -35,13 +36,34 @@ impl Leader {
             Some(known) => return Err(TransferError::UnderWay { target: known }),
             None => {}
         }
+        self.begin_transfer(shared, now, target);
+        Ok(())
+    }
+
+    pub(crate) fn transfer_to_any(
+        &mut self,
+        shared: &mut Shared,
+        now: Time,
+        able: impl Fn(&PeerProgress) -> bool,
+    ) -> Option<NodeId> {
+        if self.transfer.is_some() {
+            return None;
+        }
+        let target = match self.best_successor(shared, now, &able) {
+            Some(target) => target,
+            None => self.best_among(shared, now, shared.configuration().outgoing.as_ref()?, &able)?,
+        };
+        self.begin_transfer(shared, now, target);
+        Some(target)
+    }
+
+    fn begin_transfer(&mut self, shared: &mut Shared, now: Time, target: NodeId) {
         self.transfer = Some(Transfer {
             target,
             deadline: now.after(shared.config.election_timeout),
         });
         shared.report(Transition::TransferStarted { target });
         self.hand_over_if_level(shared);
-        Ok(())
     }
 
     pub(crate) fn transfer_target(&self) -> Option<NodeId> {
@@ -90,8 +112,17 @@ impl Leader {
         now: Time,
         able: impl Fn(&PeerProgress) -> bool,
     ) -> Option<NodeId> {
-        let voters = shared.configuration().voters.iter().copied();
-        let able = voters.filter_map(|voter| {
+        self.best_among(shared, now, &shared.configuration().voters, able)
+    }
+
+    fn best_among(
+        &self,
+        shared: &Shared,
+        now: Time,
+        voters: &BTreeSet<NodeId>,
+        able: impl Fn(&PeerProgress) -> bool,
+    ) -> Option<NodeId> {
+        let able = voters.iter().filter_map(|&voter| {
             let progress = self.peers.get(&voter)?;
             let is_steady = matches!(progress.state(), State::Replicate(_));
             let is_able = able(&PeerProgress::of(voter, progress));

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::RaftBody;
+use raftkv_raft::internal::transfer_to_any;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, Index, RoleName, Time};
 
@@ -199,9 +200,7 @@ impl Integrity {
             // Proposals of a diverged leader are correct, but its answers are not: transfer leadership as
             // soon as possible.
             self.divergence.tell_at = now.after(TELL_INTERVAL);
-            if let Some(successor) = core.raft.best_successor(now) {
-                let _ = core.raft.transfer(now, successor);
-            }
+            transfer_to_any(&mut core.raft, now, |_| true);
             return;
         }
         if now < self.divergence.next_telling() {
