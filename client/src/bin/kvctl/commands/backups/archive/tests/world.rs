@@ -391,9 +391,7 @@ pub(super) struct World {
     pub(super) backup_asked_us: Cell<u64>,
     /// While this is true, the node that is asked first has no history.
     pub(super) first_lacks_history: Cell<bool>,
-    /// Whether the next request to all nodes fails. Every second one does while the first node has no history.
-    others_fail: Cell<bool>,
-    /// The number of further requests to all nodes that fail, because one is down.
+    /// The number of further requests to all nodes that fail. Every second one does while the first node has no history.
     pub(super) outage: Cell<u32>,
 }
 
@@ -422,7 +420,6 @@ impl World {
             faults: Faults::new(!seed),
             holds_backups: Cell::new(false),
             first_lacks_history: Cell::new(false),
-            others_fail: Cell::new(false),
             outage: Cell::new(0),
             backup_asked_us: Cell::new(0),
         }
@@ -449,11 +446,10 @@ impl Cluster for World {
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
         self.step().await?;
-        let is_down = self.outage.replace(self.outage.get().saturating_sub(1)) > 0;
-        if self.others_fail.take() || is_down {
+        if self.outage.replace(self.outage.get().saturating_sub(1)) > 0 {
             return Err(Error::NoLeader(Failure::new(ErrorCode::NoLeader, "no leader")));
         }
-        self.others_fail.set(self.first_lacks_history.get());
+        self.outage.set(self.first_lacks_history.get().into());
         Ok(self.model.borrow_mut().page(request).ok().map(OwnedPage::from))
     }
 
