@@ -3,8 +3,17 @@
 use crate::role::Role;
 use crate::{NodeId, PeerProgress, Raft, Time};
 
-/// Starts a transfer to the best successor that is `able`, for a leader that sends no snapshots. If no voter that stays
-/// qualifies, it takes an outgoing one, because the change may need a snapshot to complete (R66).
+/// The best successor that is `able`, for a leader that cannot work. If no voter that stays qualifies, it is an outgoing
+/// one, because the change may need that work to complete (R66).
+#[must_use]
+pub fn any_successor(raft: &Raft, now: Time, able: impl Fn(&PeerProgress) -> bool) -> Option<NodeId> {
+    match &raft.role {
+        Role::Leader(leader) => leader.any_successor(&raft.shared, now, able),
+        Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
+    }
+}
+
+/// Starts a transfer to [`any_successor`].
 ///
 /// Returns the target; `None` if there is none, a transfer is in progress, or this node does not lead.
 pub fn transfer_to_any(raft: &mut Raft, now: Time, able: impl Fn(&PeerProgress) -> bool) -> Option<NodeId> {

@@ -7,10 +7,11 @@ use raftkv_protocol::{Consistency, ErrorCode, Force, MemberCommand, Request};
 use raftkv_raft::{Index, RoleName};
 
 use super::cluster::{Cluster, code, config, found, get, name};
-use super::flushes::{tiny, write_many};
+use super::flushes::write_many;
 use super::members::{add_held, is_ready, joiner, refusal, three_and, voters, write};
+use super::snapshots::ready;
 
-fn removed_by_force(number: usize) -> Request {
+pub(super) fn removed_by_force(number: usize) -> Request {
     Request::Member(MemberCommand::Remove {
         name: name(number),
         force: Force::Yes,
@@ -82,9 +83,7 @@ fn node_that_has_no_log_yet_does_not_vote_even_by_force() {
 /// The other voter that stays needs a snapshot, and a leader in quarantine sends none.
 #[test]
 fn r66_a_quarantined_leader_lets_an_outgoing_voter_complete_the_change() {
-    let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 292);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all are ready", Cluster::all_ready);
+    let mut cluster = ready(292);
     let odd = cluster.leader().unwrap();
     let (lagging, leaving) = ((odd + 1) % 3, (odd + 2) % 3);
     cluster.kill(lagging);

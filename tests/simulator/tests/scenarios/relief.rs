@@ -7,6 +7,7 @@ use raftkv_raft::Transition;
 
 use super::cluster::{Cluster, Moves, code, config, name, put, put_if};
 use super::flushes::{tiny, write_many};
+use super::forced::removed_by_force;
 use super::snapshots::{hashes_agree, installs};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::{LogEvent, NodeConfig};
@@ -254,21 +255,68 @@ fn lagging(cluster: &mut Cluster) -> usize {
     lagging
 }
 
-#[test]
-fn leader_that_cannot_read_for_a_lagging_follower_hands_over() {
+/// Two clusters, each with its leader and a stopped follower. The leader's reads for that follower will hang: those of
+/// the log in one cluster, and those of a snapshot in the other.
+fn with_hanging_reads() -> [(Cluster, usize, usize); 2] {
     let short_tail: fn(usize) -> NodeConfig = |number| {
         let mut settings = config(number, &[1, 2, 3]);
         settings.raft.tail_bytes = 100;
         settings
     };
     let is_log_read: fn(&Input) -> bool = |event| matches!(event, Input::Fetched { .. });
-    for (settings, results) in [(short_tail, is_log_read), (tiny, is_snapshot_read)] {
+    [(short_tail, is_log_read), (tiny, is_snapshot_read)].map(|(settings, results)| {
         let mut cluster = started(settings);
         let (stuck, lagging) = (cluster.leader().unwrap(), lagging(&mut cluster));
         cluster.slow_down(stuck, results, FOR_GOOD);
+        (cluster, stuck, lagging)
+    })
+}
+
+#[test]
+fn leader_that_cannot_read_for_a_lagging_follower_hands_over() {
+    for (mut cluster, stuck, lagging) in with_hanging_reads() {
         cluster.start(lagging);
         assert_relieved(&mut cluster, stuck);
         assert!(hashes_agree(&cluster));
+    }
+}
+
+#[test]
+fn r145_a_leader_whose_whole_disk_hangs_hands_over_although_a_follower_lags() {
+    for (mut cluster, stuck, lagging) in with_hanging_reads() {
+        cluster.stall_disk(stuck);
+        cluster.ask(stuck, put("k", "v"));
+        cluster.start(lagging);
+        assert_relieved(&mut cluster, stuck);
+    }
+}
+
+#[test]
+fn r145_a_lagging_follower_that_has_stopped_again_does_not_count() {
+    for (mut cluster, stuck, lagging) in with_hanging_reads() {
+        cluster.stall_disk(stuck);
+        cluster.ask(stuck, put("k", "v"));
+        cluster.start(lagging);
+        cluster.run_for(Duration::from_secs(4));
+        cluster.kill(lagging);
+        cluster.run_for(Duration::from_secs(20));
+        assert_eq!(cluster.leader(), Some(stuck));
+    }
+}
+
+#[test]
+fn r66_a_leader_that_cannot_read_lets_an_outgoing_voter_complete_the_change() {
+    for (mut cluster, stuck, lagging) in with_hanging_reads() {
+        let leaving = 3 - stuck - lagging;
+        cluster.start(lagging);
+        cluster.run_for(Duration::from_secs(1));
+        cluster.ask(stuck, removed_by_force(leaving + 1));
+        cluster.run_until("two voters remain", |cluster| {
+            let configuration = cluster.node(lagging).raft().unwrap().committed_configuration();
+            configuration.voters.len() == 2 && configuration.outgoing.is_none()
+        });
+        cluster.run_for(Duration::from_secs(1));
+        write_many(&mut cluster, &[lagging], 30);
     }
 }
 

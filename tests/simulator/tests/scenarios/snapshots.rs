@@ -9,7 +9,7 @@ use super::flushes::{tiny, write_many};
 use super::tenure::{opened, put_on_lease, write};
 use raftkv_core::replica::LogEvent;
 
-fn ready(seed: u64) -> Cluster {
+pub(super) fn ready(seed: u64) -> Cluster {
     let mut cluster = Cluster::new((1..=3).map(tiny).collect(), seed);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);

@@ -7,7 +7,8 @@
 //! | Some work is stuck (`waits.rs`). | Its waits are much shorter, and so were the leader's own. |
 //!
 //! An election needs disks, and a leader can renew leases and confirm reads without them. So the leader first appends an
-//! empty entry, the *probe*. It gives way only if the successor and a quorum store that at once (R145).
+//! empty entry, the *probe*. It gives way only if the successor and a quorum store that at once (R145). If its reads
+//! are stuck, the probe cannot reach a lagging voter, so a report of short waits counts for the quorum too.
 //!
 //! A node with stuck work reports that to the voters, and they reply to their leader with their own waits. An older
 //! build does not reply, so it is no successor in the third case.
@@ -22,11 +23,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::NodeMessage;
+use raftkv_raft::internal::{any_successor, transfer_to_any};
 use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{self as raft, EntryId, EntryKind, PeerProgress, Proposal, Stamp, Time};
+use raftkv_raft::{self as raft, EntryId, EntryKind, Index, PeerProgress, Proposal, Stamp, Time};
 
 use super::Peers;
-use super::rooms::{REPORT_HOLDS, Rooms};
+use super::rooms::{REPORT_HOLDS, Rooms, is_quorum};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::waits::HANGS_AFTER;
@@ -95,7 +97,7 @@ impl Relief {
     fn find(&self, core: &Core, now: Time) -> Option<(Trouble, raft::NodeId)> {
         let successor = |does_better: &dyn Fn(&PeerProgress) -> bool| {
             let is_able = |peer: &PeerProgress| self.is_fit(now, peer.peer) && does_better(peer);
-            core.raft.best_successor_of(now, is_able)
+            any_successor(&core.raft, now, is_able)
         };
         if core.space.is_low()
             && let Some(successor) = successor(&|peer| self.rooms.has_room(now, peer.peer))
@@ -105,9 +107,7 @@ impl Relief {
         // Reports do not tell a nearly full disk from an exhausted one, so each voter gets one turn.
         if core.is_disk_exhausted()
             && !self.has_left_exhausted
-            && let Some(successor) = core
-                .raft
-                .best_successor_of(now, |peer| !self.is_stuck(now, peer.peer))
+            && let Some(successor) = any_successor(&core.raft, now, |peer| !self.is_stuck(now, peer.peer))
         {
             return Some((Trouble::NoRoom, successor));
         }
@@ -123,13 +123,27 @@ impl Relief {
         Some((Trouble::DiskHangs, successor))
     }
 
+    /// Returns whether `successor` and a quorum have stored an entry, as far as this leader can send it to them.
+    fn is_stored(&self, core: &Core, now: Time, successor: raft::NodeId, index: Index) -> bool {
+        let has_it = |node| match node == core.raft.id() {
+            true => core.raft.persisted_index() >= index,
+            false => core.raft.progress(node).and_then(|peer| peer.matched) >= Some(index),
+        };
+        let waits_for_read = |since| {
+            is_quorum(core.raft.configuration(), |node| {
+                has_it(node)
+                    || (core.is_alive(now, NodeId(node.0)) && self.waits_less(core, now, node, since))
+            })
+        };
+        has_it(successor)
+            && (core.raft.commit() >= index || core.waits.reads_since().is_some_and(waits_for_read))
+    }
+
     /// Returns whether the disks that `successor` needs for its election work now. Begins a probe to find that out.
     pub(super) fn can_win(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
-        let matched = core.raft.progress(successor).and_then(|peer| peer.matched);
-        let is_stored = |core: &Core, index| matched.min(Some(core.raft.commit())) >= Some(index);
-        planted!("successor_judged_by_past_writes" => return is_stored(core, core.raft.persisted_index().next()));
+        planted!("successor_judged_by_past_writes" => return self.is_stored(core, now, successor, core.raft.persisted_index().next()));
         if let Some((probe, at)) = self.probe.filter(|(probe, _)| probe.term == core.raft.term()) {
-            if !is_stored(core, probe.index) {
+            if !self.is_stored(core, now, successor, probe.index) {
                 return false;
             }
             if now.since(at) < core.config.raft.election_timeout {
@@ -144,7 +158,7 @@ impl Relief {
         };
         self.probe = core.raft.propose(now, vec![probe]).ok().map(|probe| (probe, now));
         // A log that takes no entry although the others have all waits for this node's disk. No lease can be renewed.
-        self.probe.is_none() && is_stored(core, core.raft.last().index)
+        self.probe.is_none() && self.is_stored(core, now, successor, core.raft.last().index)
     }
 }
 
@@ -179,9 +193,11 @@ impl Peers {
             return;
         }
         self.relief.report_at = now.after(STUCK_INTERVAL);
-        let voters = core.raft.configuration().voters.iter();
-        for voter in voters.filter(|voter| **voter != core.raft.id()) {
-            send_waits(core, now, *voter, out);
+        let configuration = core.raft.configuration();
+        for node in configuration.members() {
+            if node != core.raft.id() && configuration.is_voter(node) {
+                send_waits(core, now, node, out);
+            }
         }
     }
 
@@ -194,17 +210,15 @@ impl Peers {
         (is_stuck, longest_ms): (bool, u32),
         out: &mut Outbox,
     ) {
-        let (node, voters) = (raft::NodeId(identity), &core.raft.configuration().voters);
-        if !voters.contains(&node) {
-            return;
-        }
         let waits = ReportedWaits {
             at: now,
             is_stuck,
             longest: Duration::from_millis(longest_ms.into()),
         };
-        self.relief.waits.retain(|node, _| voters.contains(node));
+        let (node, configuration) = (raft::NodeId(identity), core.raft.configuration());
         self.relief.waits.insert(node, waits);
+        self.relief.waits.retain(|node, _| configuration.is_voter(*node));
+        // A lagging node may not know yet that its leader votes.
         // No reply causes another one, even if two nodes take each other for the leader.
         if is_stuck && core.raft.leader() == Some(node) && !is_unable(core, now) {
             send_waits(core, now, node, out);
@@ -219,7 +233,7 @@ impl Peers {
         }
         if let Some((trouble, successor)) = self.relief.find(core, now)
             && self.relief.can_win(core, now, successor)
-            && core.raft.transfer(now, successor).is_ok()
+            && transfer_to_any(&mut core.raft, now, |peer| peer.peer == successor).is_some()
         {
             match trouble {
                 Trouble::NoRoom => mark("leader without room hands over"),

@@ -111,7 +111,7 @@ fn answers(core: &Core, now: Time, node: raft::NodeId) -> bool {
 }
 
 /// Returns whether the voters that count are a majority, in both halves of a joint configuration (R58).
-fn is_quorum(configuration: &Configuration, counts: impl Fn(raft::NodeId) -> bool) -> bool {
+pub(super) fn is_quorum(configuration: &Configuration, counts: impl Fn(raft::NodeId) -> bool) -> bool {
     let is_majority =
         |half: &BTreeSet<raft::NodeId>| half.iter().filter(|node| counts(**node)).count() > half.len() / 2;
     is_majority(&configuration.voters) && configuration.outgoing.as_ref().is_none_or(is_majority)

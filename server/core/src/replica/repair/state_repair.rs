@@ -314,9 +314,6 @@ impl StateRepair {
 
     /// Passes the leadership on. A damaged successor does the same, so each member is tried in turn.
     fn hand_over(&mut self, core: &mut Core, now: Time) {
-        if core.raft.role() != RoleName::Leader || core.raft.transfer_target().is_some() {
-            return;
-        }
         self.passed_over.retain(|_, until| now < *until);
         let successor = transfer_to_any(&mut core.raft, now, |peer| {
             !self.passed_over.contains_key(&peer.peer)

@@ -134,6 +134,12 @@ impl Waits {
             .min_by_key(|(_, since)| *since)
     }
 
+    /// The start of the oldest read that a lagging follower waits for.
+    pub(crate) fn reads_since(&self) -> Option<Time> {
+        let reads = [Work::LogRead, Work::SnapshotRead].map(|work| self.steps[work as usize]);
+        reads.into_iter().flatten().map(|(_, since)| since).min()
+    }
+
     /// The longest of the waits that have ended recently.
     pub(crate) fn longest_ended(&self, now: Time) -> Duration {
         let recent = self.ended.iter().filter(|(_, end)| now.since(*end) < MEMORY);

@@ -49,10 +49,7 @@ impl Leader {
         if self.transfer.is_some() {
             return None;
         }
-        let target = match self.best_successor(shared, now, &able) {
-            Some(target) => target,
-            None => self.best_among(shared, now, shared.configuration().outgoing.as_ref()?, &able)?,
-        };
+        let target = self.any_successor(shared, now, able)?;
         self.begin_transfer(shared, now, target);
         Some(target)
     }
@@ -113,6 +110,16 @@ impl Leader {
         able: impl Fn(&PeerProgress) -> bool,
     ) -> Option<NodeId> {
         self.best_among(shared, now, &shared.configuration().voters, able)
+    }
+
+    pub(crate) fn any_successor(
+        &self,
+        shared: &Shared,
+        now: Time,
+        able: impl Fn(&PeerProgress) -> bool,
+    ) -> Option<NodeId> {
+        self.best_successor(shared, now, &able)
+            .or_else(|| self.best_among(shared, now, shared.configuration().outgoing.as_ref()?, &able))
     }
 
     fn best_among(
