@@ -42,11 +42,13 @@ is_unready() { prints False kubectl get pod "$1" --output 'jsonpath={.status.con
 is_pending() { prints Pending kubectl get pod "$1" --output 'jsonpath={.status.phase}'; }
 log_in() { in_pod --user "root:$1" whoami; }
 set_password() { prints '*patched' kubectl patch secret raftkv-root --patch "{\"stringData\": {\"password\": \"$1\"}}"; }
+# may_time_out COMMAND...: kubectl misses the end of a pod if a new one takes its name at the wrong moment.
+may_time_out() { "$@" 2>"$work/errors" || grep -q 'timed out waiting' "$work/errors" || fail "$*: $(<"$work/errors")"; }
 # run_page HEADING NUMBER [PAGE]: runs a block of commands from the manual.
 run_page() {
     local commands
     commands=$(from_page "${3:-kubernetes.md}" "$1" "$2")
-    commands=${commands//kubectl delete pod\/raftkv-0 --timeout=2m/delete_pods raftkv-0}
+    commands=${commands//kubectl delete pod/may_time_out kubectl delete pod}
     eval "${commands//deploy\/helm/$chart}" >"$work/page.log"
 }
 add_claim() {
