@@ -47,5 +47,6 @@ mod tenure;
 mod ticks;
 mod ttl;
 mod txn_ranges;
+mod working_quorum;
 mod write_round_trips;
 mod writes;

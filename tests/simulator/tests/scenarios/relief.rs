@@ -24,7 +24,7 @@ fn ready(seed: u64) -> Cluster {
     cluster
 }
 
-fn elections(cluster: &Cluster) -> usize {
+pub(super) fn elections(cluster: &Cluster) -> usize {
     let is_election = |(_, log_event): &&(usize, LogEvent)| {
         matches!(log_event, LogEvent::Transition(Transition::Elected { .. }))
     };

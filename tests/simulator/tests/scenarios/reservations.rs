@@ -30,7 +30,7 @@ fn request(change: RosterChange) -> Request {
     Request::Roster(RosterRequest::Change(change).into())
 }
 
-fn change(cluster: &mut Cluster, machine: usize, change: RosterChange) -> RosterAnswer {
+pub(super) fn change(cluster: &mut Cluster, machine: usize, change: RosterChange) -> RosterAnswer {
     match cluster.call(machine, request(change)).outcome {
         Ok(Answer::Roster(answer)) => *answer,
         other => panic!("expected a list or a refusal, got {other:?}"),

@@ -33,7 +33,10 @@ pub(super) fn two_sites(seed: u64) -> Cluster {
     cluster
 }
 
-fn place(placement: fn(Vec<raftkv_protocol::NodeName>) -> Placement, machines: &[usize]) -> Request {
+pub(super) fn place(
+    placement: fn(Vec<raftkv_protocol::NodeName>) -> Placement,
+    machines: &[usize],
+) -> Request {
     let names = machines.iter().map(|machine| name(machine + 1)).collect();
     Request::Roster(RosterRequest::Place(placement(names)).into())
 }

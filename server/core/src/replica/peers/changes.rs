@@ -331,6 +331,11 @@ impl Peers {
             Ok(None) => return Look::Waits,
             Err(message) => return Look::Refused(message),
         };
+        if step.checks == ChangeChecks::All
+            && let Some(refusal) = self.refusal_for_disks(core, now, &step.membership)
+        {
+            return Look::Refused(refusal);
+        }
         let successor = match command {
             MemberCommand::Replace { name, .. } => self.candidate(core, now, name),
             _ => None,

@@ -5,10 +5,11 @@
 //! | The disk has no space, so puts are refused. | It has reported space. |
 //! | A write to the log hangs. | Any other voter. |
 //! | Some work is stuck (`waits.rs`). | Its waits are much shorter, and so were the leader's own. |
+//! | Its quorum needs a bad disk (`working_quorum.rs`). | It hears enough further voters. |
 //!
 //! An election needs disks, and a leader can renew leases and confirm reads without them. So the leader first appends an
-//! empty entry, the *probe*. It gives way only if the successor and a quorum store that at once (R145). If its reads
-//! are stuck, the probe cannot reach a lagging voter, so a report of short waits counts for the quorum too.
+//! empty entry, the *probe*. It gives way only if the successor and a quorum store that at once (R145). A voter that
+//! the probe cannot reach counts without it: one that waits for a stuck read, or one that only the successor hears.
 //!
 //! A node with stuck work reports that to the voters, and they reply to their leader with their own waits. An older
 //! build does not reply, so it is no successor in the third case.
@@ -29,9 +30,11 @@ use raftkv_raft::{self as raft, EntryId, EntryKind, Index, PeerProgress, Proposa
 
 use super::Peers;
 use super::rooms::{REPORT_HOLDS, Rooms, is_quorum};
+use super::working_quorum::BridgeSearch;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::waits::HANGS_AFTER;
+use crate::replica::types::output::Output;
 use crate::replica::{LogEvent, Trouble};
 
 /// Minimum interval between two transfers because of this node's disk.
@@ -58,6 +61,7 @@ struct ReportedWaits {
 #[derive(Debug, Default)]
 pub(super) struct Relief {
     pub(super) rooms: Rooms,
+    pub(super) bridge: BridgeSearch,
     waits: BTreeMap<raft::NodeId, ReportedWaits>,
     /// Earliest time of the next report about stuck work.
     report_at: Time,
@@ -129,14 +133,28 @@ impl Relief {
             true => core.raft.persisted_index() >= index,
             false => core.raft.progress(node).and_then(|peer| peer.matched) >= Some(index),
         };
-        let waits_for_read = |since| {
-            is_quorum(core.raft.configuration(), |node| {
-                has_it(node)
-                    || (core.is_alive(now, NodeId(node.0)) && self.waits_less(core, now, node, since))
-            })
+        let waits_for_read = |node: raft::NodeId| {
+            let waits = |since| self.waits_less(core, now, node, since);
+            core.is_alive(now, NodeId(node.0)) && core.waits.reads_since().is_some_and(waits)
         };
-        has_it(successor)
-            && (core.raft.commit() >= index || core.waits.reads_since().is_some_and(waits_for_read))
+        let bridge = self
+            .bridge
+            .confirmed(now)
+            .filter(|bridge| bridge.node == successor);
+        let is_beyond = |node| bridge.is_some_and(|bridge| bridge.beyond.contains(&node));
+        let counts = |node| has_it(node) || waits_for_read(node) || is_beyond(node);
+        has_it(successor) && (core.raft.commit() >= index || is_quorum(core.raft.configuration(), counts))
+    }
+
+    /// Begins a transfer to `successor` if that can win. Returns whether it has begun.
+    fn hand_over(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
+        let has_begun = self.can_win(core, now, successor)
+            && transfer_to_any(&mut core.raft, now, |peer| peer.peer == successor).is_some();
+        if has_begun {
+            self.not_before = now.after(INTERVAL);
+            self.has_left_exhausted |= core.is_disk_exhausted();
+        }
+        has_begun
     }
 
     /// Returns whether the disks that `successor` needs for its election work now. Begins a probe to find that out.
@@ -169,7 +187,7 @@ fn log_hangs(core: &Core, now: Time) -> bool {
 }
 
 /// Returns whether this node could not do the work of a leader now.
-fn is_unable(core: &Core, now: Time) -> bool {
+pub(super) fn is_unable(core: &Core, now: Time) -> bool {
     core.waits.stuck(now).is_some() || !core.mode().has_sound_state()
 }
 
@@ -231,17 +249,22 @@ impl Peers {
         if !core.could_hand_over() || now < self.relief.not_before || core.raft.transfer_target().is_some() {
             return;
         }
-        if let Some((trouble, successor)) = self.relief.find(core, now)
-            && self.relief.can_win(core, now, successor)
-            && transfer_to_any(&mut core.raft, now, |peer| peer.peer == successor).is_some()
+        if let Some(bridge) = self.relief.bridge.confirmed(now).map(|bridge| bridge.node) {
+            if self.relief.hand_over(core, now, bridge) {
+                out.push(Output::LogWarning(
+                    "this leader transfers leadership because it reaches too few voters with a working disk: check the \
+                     links and disks with `kvctl status`"
+                        .to_owned(),
+                ));
+            }
+        } else if let Some((trouble, successor)) = self.relief.find(core, now)
+            && self.relief.hand_over(core, now, successor)
         {
             match trouble {
                 Trouble::NoRoom => mark("leader without room hands over"),
                 Trouble::DiskHangs if log_hangs(core, now) => mark("leader whose disk hangs hands over"),
                 Trouble::DiskHangs => mark("leader with stuck work hands over"),
             }
-            self.relief.not_before = now.after(INTERVAL);
-            self.relief.has_left_exhausted |= core.is_disk_exhausted();
             out.log_event(LogEvent::SeeksRelief { trouble });
         }
     }

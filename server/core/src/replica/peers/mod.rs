@@ -19,6 +19,7 @@
 //! preference.rs        transfers of leadership to a preferred member
 //! lags.rs              the lag of learners
 //! forced_transfer.rs   transfers of leadership away from a node that cannot work
+//! working_quorum.rs    whether a quorum can store writes, and under which leader
 //! ```
 
 mod change_steps;
@@ -36,6 +37,7 @@ mod rooms;
 mod roster_changes;
 pub(super) mod standing;
 mod urls;
+mod working_quorum;
 
 use raftkv_protocol::{Address, MembershipMessage};
 use raftkv_raft::simulation::mark;
@@ -124,6 +126,7 @@ impl Peers {
         let mut forwarded = self.drive_changes(core, now, out);
         forwarded.extend(self.drive_raises(core, now, out));
         self.report_stuck_work(core, now, out);
+        self.search_bridge(core, now);
         self.seek_relief(core, now, out);
         self.follow_lags(core, now);
         self.repeat_statements(core, now, out);

@@ -94,6 +94,9 @@ impl Peers {
                 ),
             };
         }
+        if let Some(refusal) = self.refusal_for_disks(core, now, &members) {
+            return Look::Refused(refusal);
+        }
         let checks = match members.outgoing {
             Some(_) => ChangeChecks::All,
             None => ChangeChecks::SameMembers,

@@ -37,6 +37,12 @@ impl Peers {
         node: raft::NodeId,
         voters: &BTreeSet<raft::NodeId>,
     ) -> bool {
+        let is_reached = |voter: &&raft::NodeId| !self.are_apart(core, now, node, **voter);
+        voters.iter().filter(is_reached).count() > voters.len() / 2
+    }
+
+    /// Returns whether one of two members is known not to hear the other.
+    pub(super) fn are_apart(&self, core: &Core, now: Time, one: raft::NodeId, other: raft::NodeId) -> bool {
         let misses = |one: raft::NodeId, other: raft::NodeId| {
             let member = core.members.current().member(one);
             let misses = match one == core.raft.id() {
@@ -45,8 +51,7 @@ impl Peers {
             };
             misses.is_some_and(|misses| misses.contains(&NodeId(other.0)))
         };
-        let is_reached = |voter: &&raft::NodeId| !misses(node, **voter) && !misses(**voter, node);
-        voters.iter().filter(is_reached).count() > voters.len() / 2
+        misses(one, other) || misses(other, one)
     }
 }
 

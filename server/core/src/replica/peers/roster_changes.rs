@@ -60,6 +60,9 @@ impl Peers {
             Ok(Step::HandOver) => return self.leave_by_handing_over(core, now),
             Err(error) => return Look::Declined(error),
         };
+        if self.refusal_for_disks(core, now, &members).is_some() {
+            return Look::Declined(RosterError::NoLiveMajority);
+        }
         let version = core.members.version();
 
         match propose_with_roster(core, now, (&members, &roster, version), checks) {

@@ -1,0 +1,117 @@
+//! Decides whether a quorum can store writes. Raft counts each voter that answers, even if its disk hangs or is full.
+//!
+//! A voter *works* if it answers the leader and has reported neither. A change of the voters must keep a working
+//! quorum (R64). A leader that lacks one looks for a [`Bridge`], and hands over to it (R145).
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use raftkv_protocol::NodeId;
+use raftkv_raft::internal::any_successor;
+use raftkv_raft::{self as raft, Time};
+
+use super::Peers;
+use super::forced_transfer::is_unable;
+use super::rooms::is_quorum;
+use super::standing::{ALIVE, TELL_INTERVAL};
+use crate::membership::Membership;
+use crate::replica::shared::core::Core;
+
+/// Interval between the searches for a bridge.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Time for which each search must have found a bridge.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
+
+// The account of a member misses a dead voter only after this time, also after a start.
+const _: () = assert!(ALIVE.as_micros() + TELL_INTERVAL.as_micros() < CONFIRMED_AFTER.as_micros());
+
+/// A working voter that has a quorum, because it hears voters to which the leader has no link.
+#[derive(Debug)]
+pub(super) struct Bridge {
+    pub(super) node: raft::NodeId,
+    /// Those voters. The leader cannot test their disks.
+    pub(super) beyond: BTreeSet<raft::NodeId>,
+}
+
+/// The searches of a leader for a bridge.
+#[derive(Debug, Default)]
+pub(super) struct BridgeSearch {
+    next: Time,
+    /// The last result, and the time since which each search has had one.
+    found: Option<(Bridge, Time)>,
+}
+
+impl BridgeSearch {
+    pub(super) fn confirmed(&self, now: Time) -> Option<&Bridge> {
+        let (bridge, since) = self.found.as_ref()?;
+        (now.since(*since) >= CONFIRMED_AFTER).then_some(bridge)
+    }
+}
+
+impl Peers {
+    fn works(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        match node == core.raft.id() {
+            true => !core.space.is_low() && !is_unable(core, now),
+            false => core.is_alive(now, NodeId(node.0)) && self.relief.is_fit(now, node),
+        }
+    }
+
+    fn has_working_quorum(&self, core: &Core, now: Time) -> bool {
+        is_quorum(core.raft.configuration(), |node| self.works(core, now, node))
+    }
+
+    /// The refusal of a change whose quorum would need a bad disk. Raft refuses one that needs a silent voter. A cluster
+    /// without a working quorum may change, because that can be a step of its repair.
+    pub(super) fn refusal_for_disks(&self, core: &Core, now: Time, next: &Membership) -> Option<String> {
+        let wanted = next.configuration().without_outgoing();
+        let answers = |node: raft::NodeId| core.is_alive(now, NodeId(node.0));
+        let works = |node| self.works(core, now, node);
+        if is_quorum(&wanted, works) || !is_quorum(&wanted, answers) || !self.has_working_quorum(core, now) {
+            return None;
+        }
+        let bad = wanted
+            .voters
+            .iter()
+            .find(|node| answers(**node) && !works(**node))?;
+        Some(format!(
+            "the disk of {} hangs or is nearly full, so writes would stop after this change: repair or remove that \
+             node first; nothing was changed",
+            next.member(*bad)?.name
+        ))
+    }
+
+    pub(super) fn search_bridge(&mut self, core: &Core, now: Time) {
+        if now < self.relief.bridge.next {
+            return;
+        }
+        let since = self.relief.bridge.found.as_ref().map_or(now, |(_, since)| *since);
+        self.relief.bridge = BridgeSearch {
+            next: now.after(SEARCH_INTERVAL),
+            found: self.best_bridge(core, now).map(|bridge| (bridge, since)),
+        };
+    }
+
+    fn best_bridge(&self, core: &Core, now: Time) -> Option<Bridge> {
+        if self.has_working_quorum(core, now) {
+            return None;
+        }
+        let node = any_successor(&core.raft, now, |peer| {
+            self.as_bridge(core, now, peer.peer).is_some()
+        })?;
+        self.as_bridge(core, now, node)
+    }
+
+    fn as_bridge(&self, core: &Core, now: Time, node: raft::NodeId) -> Option<Bridge> {
+        // An older build does not say whom it hears.
+        self.statements
+            .account(now, core.members.current().member(node)?)?;
+        let hears = |other| !self.are_apart(core, now, node, other);
+        let mut beyond = core.raft.configuration().members();
+        beyond.retain(|&other| {
+            hears(other) && self.are_apart(core, now, core.raft.id(), other) && self.relief.is_fit(now, other)
+        });
+        let counts = |other| beyond.contains(&other) || (hears(other) && self.works(core, now, other));
+        (counts(node) && is_quorum(core.raft.configuration(), counts)).then_some(Bridge { node, beyond })
+    }
+}

@@ -1,0 +1,107 @@
+//! Quorums whose voters answer, but cannot all store writes.
+
+use std::time::Duration;
+
+use raftkv_protocol::internal::Placement;
+use raftkv_protocol::{RosterChange, RosterError};
+
+use super::cluster::{Cluster, code, config, name, put};
+use super::members::{refusal, remove, voters, write};
+use super::relief::elections;
+use super::reservations::change;
+use super::sites::place;
+
+/// A disk hangs, or is full.
+const FAULTS: [fn(&mut Cluster, usize); 2] =
+    [Cluster::stall_disk, |cluster, at| cluster.measure(at, 1 << 20)];
+
+/// A cluster and its machines, of which the first leads.
+fn started<const N: usize>() -> (Cluster, [usize; N]) {
+    let numbers = Vec::from_iter(1..=N);
+    let mut cluster = Cluster::new((1..=N).map(|number| config(number, &numbers)).collect(), 8);
+    (0..N).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    cluster.run_for(Duration::from_secs(3));
+    let leader = cluster.leader().unwrap();
+    (cluster, std::array::from_fn(|distance| (leader + distance) % N))
+}
+
+/// Sends a write, which shows a stalled disk, and waits.
+fn write_and_wait(cluster: &mut Cluster, via: usize, seconds: u64) {
+    cluster.ask(via, put("k", "v"));
+    cluster.run_for(Duration::from_secs(seconds));
+}
+
+fn assert_takes_over(cluster: &mut Cluster, successor: usize) {
+    let before = elections(cluster);
+    write_and_wait(cluster, successor, 20);
+    assert_eq!(cluster.leader(), Some(successor));
+    write(cluster, successor, "after");
+    cluster.run_for(Duration::from_secs(40));
+    assert_eq!(elections(cluster), before + 1);
+}
+
+#[test]
+fn r145_a_leader_with_a_bad_disk_hands_over_although_it_lacks_a_link() {
+    for fault in FAULTS {
+        for directions in [0..1, 1..2, 0..2] {
+            let (mut cluster, [leader, apart, bridge]) = started();
+            cluster.set_cuts([[leader, apart], [apart, leader]][directions].to_vec());
+            cluster.run_for(Duration::from_secs(1));
+            fault(&mut cluster, leader);
+            assert_takes_over(&mut cluster, bridge);
+        }
+    }
+}
+
+#[test]
+fn r145_a_leader_whose_quorum_has_a_bad_disk_hands_over_to_a_voter_that_hears_others() {
+    for fault in FAULTS {
+        let (mut cluster, [leader, one, other, bad, bridge]) = started();
+        cluster.set_apart(&[[leader, one], [leader, other]]);
+        write_and_wait(&mut cluster, leader, 30);
+        assert_eq!(cluster.leader(), Some(leader), "its quorum works");
+        fault(&mut cluster, bad);
+        assert_takes_over(&mut cluster, bridge);
+    }
+}
+
+#[test]
+fn r145_a_leader_whose_disk_hangs_stays_if_no_voter_reaches_the_third() {
+    for is_deaf in [false, true] {
+        let (mut cluster, [leader, lost, follower]) = started();
+        match is_deaf {
+            true => cluster.set_cuts(vec![[leader, lost], [follower, lost]]),
+            false => cluster.kill(lost),
+        }
+        cluster.stall_disk(leader);
+        write_and_wait(&mut cluster, leader, 30);
+        // A node that has just started misses nobody yet.
+        cluster.kill(follower);
+        cluster.start(follower);
+        cluster.run_for(Duration::from_secs(30));
+        assert_eq!(cluster.leader(), Some(leader));
+    }
+}
+
+#[test]
+fn r64_a_change_that_makes_the_quorum_need_a_bad_disk_is_refused() {
+    for fault in FAULTS {
+        let (mut cluster, [leader, bad, good]) = started();
+        fault(&mut cluster, bad);
+        write_and_wait(&mut cluster, leader, 7);
+        for request in [remove(name(good + 1)), place(Placement::Voters, &[leader, bad])] {
+            let response = cluster.call(leader, request);
+            assert!(refusal(&response).contains(&format!("the disk of {}", name(bad + 1))));
+        }
+        let by_id = RosterChange::Remove(cluster.node(good).member_id());
+        assert_eq!(
+            change(&mut cluster, leader, by_id),
+            Err(RosterError::NoLiveMajority)
+        );
+        assert_eq!(voters(&cluster).len(), 3);
+
+        assert_eq!(code(&cluster.call(leader, remove(name(bad + 1)))), None);
+        write(&mut cluster, leader, "after");
+    }
+}
