@@ -105,3 +105,20 @@ fn r64_a_change_that_makes_the_quorum_need_a_bad_disk_is_refused() {
         write(&mut cluster, leader, "after");
     }
 }
+
+#[test]
+fn r103_a_follower_is_not_ready_while_its_log_hangs() {
+    let (mut cluster, machines @ [leader, _, _]) = started();
+    let readiness = |cluster: &Cluster| machines.map(|at| cluster.node(at).status(cluster.now).ready);
+    machines.into_iter().for_each(|at| cluster.stall_disk(at));
+    write_and_wait(&mut cluster, leader, 4);
+    assert_eq!(readiness(&cluster), [true; 3]);
+    cluster.run_for(Duration::from_secs(2));
+    assert_eq!(
+        readiness(&cluster),
+        [true, false, false],
+        "the leader still renews leases"
+    );
+    machines.into_iter().for_each(|at| cluster.resume_disk(at));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+}

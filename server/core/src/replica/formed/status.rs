@@ -16,7 +16,10 @@ impl Formed {
         let (core, role, backlog) = (&self.core, role(&self.core), self.backlog(now));
         let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle(now));
         let shortage = shortage.or_else(|| self.appends.shortage(core));
-        let ready = shortage.is_none() && obstacle.is_none() && !backlog.prevents_readiness(role);
+        // The leader stays ready, so that reads and renewals get through while all disks stall.
+        let lags =
+            backlog.prevents_readiness(role) || (role != RoleName::Leader && core.waits.is_log_stuck(now));
+        let ready = shortage.is_none() && obstacle.is_none() && !lags;
         // That explanation offers deletes, which an exhausted disk refuses too.
         let lack = self
             .peers

@@ -134,6 +134,11 @@ impl Waits {
             .min_by_key(|(_, since)| *since)
     }
 
+    /// Returns whether a write to the log is stuck.
+    pub(crate) fn is_log_stuck(&self, now: Time) -> bool {
+        self.steps[Work::LogWrite as usize].is_some_and(|(_, since)| now.since(since) >= self.limit)
+    }
+
     /// The start of the oldest read that a lagging follower waits for.
     pub(crate) fn reads_since(&self) -> Option<Time> {
         let reads = [Work::LogRead, Work::SnapshotRead].map(|work| self.steps[work as usize]);
