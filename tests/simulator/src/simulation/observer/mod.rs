@@ -370,6 +370,8 @@ impl Observer {
     }
 
     fn check_state(&mut self, view: usize, node: &Replica) {
+        let applied = node.store().and_then(raftkv_core::store::Store::applied);
+        self.views[view].users_applied = applied.map_or(0, Index::get);
         let Some(raft) = node.raft() else { return };
         self.check_term(view, raft);
         self.check_commit(view, raft);

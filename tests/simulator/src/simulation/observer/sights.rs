@@ -38,7 +38,7 @@ impl Observer {
     /// Checks that a client which gets data may read it.
     pub(crate) fn saw(&mut self, slot: usize, sight: &Sight, how: &str) {
         let Sight { name, span, floor } = sight;
-        let applied = self.views[self.current[slot]].applied;
+        let applied = self.views[self.current[slot]].users_applied;
         let index = applied.max(*floor);
         if !self.model.may_read(index, *name, span) {
             let what = format!(
@@ -51,7 +51,7 @@ impl Observer {
     /// Checks that a watch which the node has ended has lost its right.
     pub(crate) fn sight_ended(&mut self, slot: usize, sight: &Sight) {
         let Sight { name, span, .. } = sight;
-        let applied = self.views[self.current[slot]].applied;
+        let applied = self.views[self.current[slot]].users_applied;
         if self.model.may_read(applied, *name, span) {
             let what = format!("ends the watch of {name:?} for {span:?}, which entry {applied} permits");
             self.violate("I29", Some(slot), what);

@@ -61,6 +61,8 @@ pub(crate) struct NodeView {
     pub(crate) stored_commit: u64,
     /// Entry whose users the node must respect, even if it has not applied it.
     pub(crate) users_floor: u64,
+    /// Entry whose users the node holds. Unlike `applied`, it also follows a damaged store.
+    pub(crate) users_applied: u64,
 }
 
 impl NodeView {
@@ -83,6 +85,7 @@ impl NodeView {
             decided_at_start: 0,
             stored_commit: 0,
             users_floor: 0,
+            users_applied: 0,
         }
     }
 
