@@ -111,6 +111,7 @@ impl Core {
             applied: store.applied().unwrap_or(log.base.index),
         };
         let id = raft::NodeId(config.introduction.identity.0);
+        let clock = LogClock::restored(store.log_time_us(), log.log_times);
         planted!("quarantine_forgotten_at_restart" => let quarantine = None);
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.
@@ -120,7 +121,7 @@ impl Core {
             store_number,
             members,
             admitted_as: None,
-            clock: LogClock::restored(log.log_times),
+            clock,
             promises: Promises::default(),
             space: Space::new(config.retention.reserve_bytes),
             waits: Waits::new(config.raft.election_timeout),

@@ -97,8 +97,10 @@ impl Running {
 
 impl LogClock {
     /// Clock of a node whose log ends with these log times; see [`crate::log::Recovered::log_times`].
-    pub(crate) fn restored(log_times: Vec<(Index, u64)>) -> LogClock {
+    /// `applied_us` is the log time of its state. After a compaction or a snapshot, no entry may be left that has it.
+    pub(crate) fn restored(applied_us: u64, log_times: Vec<(Index, u64)>) -> LogClock {
         LogClock {
+            applied_us,
             unapplied: log_times.into(),
             ..LogClock::default()
         }
@@ -502,6 +504,20 @@ mod tests {
         assert_eq!(clock.now_us(Time(25)), 305);
         clock.start(Time(1_000));
         assert_eq!(clock.stamp_us(Time(1_007)), 307);
+    }
+
+    #[test]
+    fn a_restarted_leader_goes_on_from_the_later_of_its_state_and_its_log() {
+        let logs = [
+            (vec![], 507),
+            (vec![(index(9), 0)], 507),
+            (vec![(index(9), 800)], 807),
+        ];
+        for (log_times, expected_us) in logs {
+            let mut clock = LogClock::restored(500, log_times);
+            clock.start(Time(1_000));
+            assert_eq!(clock.stamp_us(Time(1_007)), expected_us);
+        }
     }
 
     /// Regression test for a bug that the simulator found: when commits took seconds, a tick came every 20
