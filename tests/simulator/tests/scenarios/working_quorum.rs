@@ -11,9 +11,11 @@ use super::relief::elections;
 use super::reservations::change;
 use super::sites::place;
 
-/// A disk hangs, or is full.
-const FAULTS: [fn(&mut Cluster, usize); 2] =
-    [Cluster::stall_disk, |cluster, at| cluster.measure(at, 1 << 20)];
+const FAULTS: [fn(&mut Cluster, usize); 2] = [Cluster::stall_disk, fill_disk];
+
+fn fill_disk(cluster: &mut Cluster, machine: usize) {
+    cluster.measure(machine, 1 << 20);
+}
 
 /// A cluster and its machines, of which the first leads.
 fn started<const N: usize>() -> (Cluster, [usize; N]) {
@@ -103,6 +105,50 @@ fn r64_a_change_that_makes_the_quorum_need_a_bad_disk_is_refused() {
 
         assert_eq!(code(&cluster.call(leader, remove(name(bad + 1)))), None);
         write(&mut cluster, leader, "after");
+    }
+}
+
+#[test]
+fn r64_a_voter_that_may_return_is_not_removed_while_another_has_a_bad_disk() {
+    for fault in FAULTS {
+        for outage in [Cluster::stall_disk, Cluster::kill] {
+            let (mut cluster, [leader, bad, absent]) = started();
+            fault(&mut cluster, bad);
+            outage(&mut cluster, absent);
+            write_and_wait(&mut cluster, leader, 7);
+            let response = cluster.call(leader, remove(name(absent + 1)));
+            assert!(refusal(&response).contains(&format!("the disk of {}", name(bad + 1))));
+        }
+    }
+}
+
+#[test]
+fn r64_a_majority_of_full_disks_can_be_removed_one_by_one() {
+    let (mut cluster, [leader, one, other]) = started();
+    [one, other]
+        .into_iter()
+        .for_each(|at| fill_disk(&mut cluster, at));
+    cluster.run_for(Duration::from_secs(3));
+    for full in [one, other] {
+        assert_eq!(code(&cluster.call(leader, remove(name(full + 1)))), None);
+    }
+    write(&mut cluster, leader, "after");
+}
+
+#[test]
+fn r149_leadership_returns_to_a_preferred_voter_only_when_its_quorum_works() {
+    for fault in FAULTS {
+        let (mut cluster, [leader, one, other, bad, bridge]) = started();
+        assert_eq!(
+            code(&cluster.call(leader, place(Placement::Prefer, &[leader]))),
+            None
+        );
+        cluster.set_apart(&[[leader, one], [leader, other]]);
+        fault(&mut cluster, bad);
+        assert_takes_over(&mut cluster, bridge);
+        cluster.set_apart(&[]);
+        cluster.run_for(Duration::from_secs(120));
+        assert_eq!(cluster.leader(), Some(leader));
     }
 }
 

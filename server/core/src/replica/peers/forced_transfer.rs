@@ -84,7 +84,7 @@ impl Relief {
         !self.rooms.is_low(now, node) && !self.is_stuck(now, node)
     }
 
-    fn is_stuck(&self, now: Time, node: raft::NodeId) -> bool {
+    pub(super) fn is_stuck(&self, now: Time, node: raft::NodeId) -> bool {
         self.waits(now, node).is_some_and(|waits| waits.is_stuck)
     }
 

@@ -168,7 +168,7 @@ impl Peers {
             && core.raft.transfer_target().is_none()
             && self.may_change(core)
             && core.raft.is_caught_up(now, node)
-            && self.reaches_a_majority(core, now, node, &core.raft.configuration().voters)
+            && self.hears_working_quorum(core, now, node)
             && self.relief.can_win(core, now, node)
             && core.raft.transfer(now, node).is_ok()
         {

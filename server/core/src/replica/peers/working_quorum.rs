@@ -50,24 +50,33 @@ impl BridgeSearch {
 }
 
 impl Peers {
-    fn works(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+    /// Returns whether a member answers, and is not known to have stuck work.
+    fn runs(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
         match node == core.raft.id() {
-            true => !core.space.is_low() && !is_unable(core, now),
-            false => core.is_alive(now, NodeId(node.0)) && self.relief.is_fit(now, node),
+            true => !is_unable(core, now),
+            false => core.is_alive(now, NodeId(node.0)) && !self.relief.is_stuck(now, node),
         }
     }
 
-    fn has_working_quorum(&self, core: &Core, now: Time) -> bool {
-        is_quorum(core.raft.configuration(), |node| self.works(core, now, node))
+    fn has_room(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        match node == core.raft.id() {
+            true => !core.space.is_low(),
+            false => !self.is_low(now, node),
+        }
     }
 
-    /// The refusal of a change whose quorum would need a bad disk. Raft refuses one that needs a silent voter. A cluster
-    /// without a working quorum may change, because that can be a step of its repair.
+    fn works(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        self.runs(core, now, node) && self.has_room(core, now, node)
+    }
+
+    /// The refusal of a change whose quorum would need a bad disk. Raft refuses one that needs a silent voter.
     pub(super) fn refusal_for_disks(&self, core: &Core, now: Time, next: &Membership) -> Option<String> {
-        let wanted = next.configuration().without_outgoing();
+        let (current, wanted) = (core.raft.configuration(), next.configuration().without_outgoing());
+        // If no quorum has room anyway, the way to larger disks takes several changes.
+        let is_full = !is_quorum(current, |node| self.has_room(core, now, node));
+        let works = |node| self.runs(core, now, node) && (is_full || self.has_room(core, now, node));
         let answers = |node: raft::NodeId| core.is_alive(now, NodeId(node.0));
-        let works = |node| self.works(core, now, node);
-        if is_quorum(&wanted, works) || !is_quorum(&wanted, answers) || !self.has_working_quorum(core, now) {
+        if wanted.voters == current.voters || is_quorum(&wanted, works) || !is_quorum(&wanted, answers) {
             return None;
         }
         let bad = wanted
@@ -75,8 +84,8 @@ impl Peers {
             .iter()
             .find(|node| answers(**node) && !works(**node))?;
         Some(format!(
-            "the disk of {} hangs or is nearly full, so writes would stop after this change: repair or remove that \
-             node first; nothing was changed",
+            "the disk of {} hangs or is nearly full, so writes would stop after this change: repair that node \
+             first; nothing was changed",
             next.member(*bad)?.name
         ))
     }
@@ -93,13 +102,18 @@ impl Peers {
     }
 
     fn best_bridge(&self, core: &Core, now: Time) -> Option<Bridge> {
-        if self.has_working_quorum(core, now) {
+        if is_quorum(core.raft.configuration(), |node| self.works(core, now, node)) {
             return None;
         }
         let node = any_successor(&core.raft, now, |peer| {
-            self.as_bridge(core, now, peer.peer).is_some()
+            self.hears_working_quorum(core, now, peer.peer)
         })?;
         self.as_bridge(core, now, node)
+    }
+
+    /// Returns whether writes would commit under this voter, as far as the reports say.
+    pub(super) fn hears_working_quorum(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        self.as_bridge(core, now, node).is_some()
     }
 
     fn as_bridge(&self, core: &Core, now: Time, node: raft::NodeId) -> Option<Bridge> {
