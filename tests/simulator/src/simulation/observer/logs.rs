@@ -202,8 +202,8 @@ impl Observer {
         }
     }
 
-    /// Records a start of a node from the content of its disk.
-    pub(crate) fn started(&mut self, slot: usize, restored: Option<&Restored>) {
+    /// Records a start of a node from the content of its disk. `is_stand_in`: its LSM store could not be opened.
+    pub(crate) fn started(&mut self, slot: usize, restored: Option<&Restored>, is_stand_in: bool) {
         if !self.is_watched(slot) {
             return;
         }
@@ -219,7 +219,9 @@ impl Observer {
             self.state_kept(view, restored.base.index.get());
         }
         let applied = state.as_ref().map(|state| state.flush_metadata.applied.index);
-        if restored.base.index > applied.unwrap_or(Index::FIRST) {
+        // A stand-in needs no copy of the flush metadata if the log names the members. It applies nothing (R82).
+        let has_only_its_log = is_stand_in && applied.is_none();
+        if !has_only_its_log && restored.base.index > applied.unwrap_or(Index::FIRST) {
             let what = format!(
                 "the log begins after {}, the LSM store holds {applied:?}",
                 restored.base

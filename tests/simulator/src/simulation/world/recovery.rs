@@ -117,7 +117,7 @@ impl World {
             identity: identity(plan, node, machine.wipes),
         };
         let (restored, log, history) = (opened.restored, opened.log, opened.history);
-        self.observer.started(node, restored.as_ref());
+        self.observer.started(node, restored.as_ref(), false);
         let (Some(restored), Some(log)) = (restored, log) else {
             return Err(RecoveryError::Nothing.into());
         };

@@ -149,7 +149,7 @@ impl World {
                 },
             )
         });
-        self.observer.started(slot, restored.as_ref());
+        self.observer.started(slot, restored.as_ref(), is_stand_in);
         let lost_before = self.machines[slot].lost_history_before;
         self.observer.past_given_up(self.machines[slot].given_up);
         self.observer.history_found(slot, &history, lost_before);
