@@ -243,7 +243,7 @@ impl FlushCycle {
 }
 
 impl FlushCycle {
-    /// Returns whether `entry` must wait for the current flush, because the memtables or their events are full, or the
+    /// Returns whether `entry` must wait for a flush, because the memtables or their events are full, or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
     /// start before its end. A leader whose flush waits for space applies what fits in memory, so that reads work.
@@ -253,8 +253,9 @@ impl FlushCycle {
         if core.store.is_within_entry() || (serves_reads && core.store.fits_in_memory() && !has_many_events) {
             return false;
         }
-        let is_full =
-            !self.is_idle() && core.store.memtables_bytes().1 >= core.store.budget().memtable_bytes();
+        // A full memtable also waits for its own freeze, which the next entry would prevent if it stopped halfway.
+        let will_get_room = !self.is_idle() || core.applied() > self.frozen_through;
+        let is_full = will_get_room && core.store.memtables_bytes().1 >= core.store.budget().memtable_bytes();
         is_full || has_many_events || (self.takes_too_much_away(core) && !gives_history_up(entry))
     }
 
