@@ -287,8 +287,13 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
         Now { loaded, ..self }
     }
 
-    /// Runs a read. If it meets damaged history, it is repeated with the history that remains.
-    fn repairing<T>(&self, read: impl Fn(&Self) -> Result<T, HistoryError>) -> Result<T, HistoryError> {
+    /// Runs a read for the event of `revision`. If it meets damaged history, it is repeated with the history that
+    /// remains.
+    fn repairing<T>(
+        &self,
+        revision: Revision,
+        read: impl Fn(&Self) -> Result<T, HistoryError>,
+    ) -> Result<T, HistoryError> {
         let given_up = |now: &Self, read: &Result<T, HistoryError>| match read {
             Err(HistoryError::Store(error)) => self.reader.history.give_up(error, &now.views.get()?.base),
             Ok(_) | Err(_) => None,
@@ -300,7 +305,8 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
         let now = self.reader.now();
         let second = read(&now);
         given_up(&now, &second).map_or(second, |last| {
-            let oldest_kept = Revision(last.0 + 1);
+            // Until a damaged memtable is flushed, later events can need its records too.
+            let oldest_kept = Revision(last.max(revision).0 + 1);
             Err(HistoryError::Compacted { oldest_kept })
         })
     }
@@ -361,7 +367,9 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
     }
 
     fn resolved(&self, key: &[u8], stored: &Stored) -> Result<Record, HistoryError> {
-        self.repairing(|now| now.completed(key, stored, stored.mod_revision))
+        self.repairing(stored.mod_revision, |now| {
+            now.completed(key, stored, stored.mod_revision)
+        })
     }
 
     fn before(&self, key: &[u8], revision: Revision) -> Result<Option<Record>, HistoryError> {
@@ -372,7 +380,7 @@ impl<D: Disk, B: Base> Records for Now<'_, D, B> {
         if let Some(previous) = self.reader.recent().previous(&change) {
             return Ok(previous);
         }
-        self.repairing(|now| {
+        self.repairing(revision, |now| {
             now.read_before(key, revision)?
                 .map(|stored| now.completed(key, &stored, revision))
                 .transpose()

@@ -113,6 +113,26 @@ fn flip(disk: &SimulatedDisk, text: &[u8]) {
     disk.flip_bit(name, offset as u64, 0).unwrap();
 }
 
+#[test]
+fn a_watch_restarts_after_the_event_that_needs_a_damaged_memtable() {
+    let (mut applier, at) = (written(), LAST + 2);
+    applier.freeze();
+    for revision in LAST + 1..=at {
+        applier.apply(
+            revision,
+            &put(&key(revision), &value(revision), Condition::Always, None),
+        );
+    }
+    applier.history().seal(MemtableNumber(4)).unwrap();
+    flip(applier.disk(), &value(at - 3));
+    let reader = Reader::new(applier.history().clone(), applier.base().clone());
+    let refused = reader.now().before(&key(at), Revision(at));
+    assert!(
+        matches!(refused, Err(HistoryError::Compacted { oldest_kept }) if oldest_kept.0 == at + 1),
+        "{refused:?}"
+    );
+}
+
 fn reader_meets_damage((memtable, last): (u64, u64), ending: &str, offset: u64) {
     let (mut applier, name) = (written(), file(memtable, ending));
     applier.disk().flip_bit(&name, offset, 1).unwrap();

@@ -96,14 +96,24 @@ impl Observer {
         }
     }
 
-    /// Checks the end of a watch.
-    pub(crate) fn watch_ended(&mut self, slot: usize, view: &WatchView, failure: &Failure) {
+    /// Checks the end of a watch. A node with damaged history that is not flushed yet may also end a watch of
+    /// later changes (docs/reference/repairs.md).
+    pub(crate) fn watch_ended(
+        &mut self,
+        slot: usize,
+        view: &WatchView,
+        failure: &Failure,
+        has_unflushed_damage: bool,
+    ) {
         if failure.code != ErrorCode::Compacted {
             return;
         }
         // The change that created the oldest state is discarded together with those before it.
         let oldest_kept = self.model.oldest_kept().max(self.past_given_up + 1);
-        if view.next.is_none_or(|next| next >= oldest_kept) {
+        if view
+            .next
+            .is_none_or(|next| next >= oldest_kept && !has_unflushed_damage)
+        {
             let what = format!(
                 "{:?} requested {:?} and received {failure}, the oldest kept is {oldest_kept}",
                 view.wish, view.next

@@ -343,6 +343,7 @@ impl World {
                         by,
                         response,
                         charged,
+                        has_unflushed_damage: false,
                     },
                 );
             }

@@ -103,12 +103,23 @@ impl World {
         }
         let Some(repair) = repair else { return };
         process.is_giving_up = !repair.is_done;
+        process.unflushed_damage = repair.needs_flush.then_some(repair.oldest_kept);
         if !machine.is_rotten && !machine.has_cold_damage {
             let what = format!("gives up history on an intact disk: {repair:?}");
             self.observer.violate("I20", Some(id.slot), what);
         }
         self.handle(id, Input::HistoryRepair(repair));
         self.arrange_store_step(id, 0, StoreStep::FinishRepair(store));
+    }
+
+    /// Returns whether a node has found damage in history that its LSM store still lacks.
+    pub(super) fn has_unflushed_damage(&self, slot: usize) -> bool {
+        let machine = &self.machines[slot];
+        let damaged = machine
+            .process
+            .as_ref()
+            .and_then(|process| process.unflushed_damage);
+        damaged.is_some_and(|last| flushed(&machine.base).is_none_or(|flushed| flushed.revision < last))
     }
 
     pub(super) fn finish_repair(&mut self, id: ProcessId, store: StoreNumber) {

@@ -100,6 +100,8 @@ pub(super) struct Process {
     pub(super) repair_steps: VecDeque<RepairStep>,
     /// Whether damaged history is being given up.
     pub(super) is_giving_up: bool,
+    /// End of the history that is being given up, if its memtable was not flushed when the damage was found.
+    pub(super) unflushed_damage: Option<Revision>,
     /// Number of events since the last poll.
     pub(super) handled: u32,
     /// Vote or pre-vote request since the last poll: its sender, and the election deadline before it.
@@ -148,6 +150,7 @@ impl Process {
             refuses_from: None,
             repair_steps: VecDeque::new(),
             is_giving_up: false,
+            unflushed_damage: None,
             handled: 0,
             vote_request: None,
             polled_at: Time(0),

@@ -317,6 +317,7 @@ impl World {
     fn tell_watcher(&mut self, id: ProcessId, name: WatchName, response: Response, charged: u64) {
         let words = [connection(name).0, response.header.revision.0];
         self.trace_watch(id.slot, words, || format!("{name:?} {:?}", response.outcome));
+        let has_unflushed_damage = response.outcome.is_err() && self.has_unflushed_damage(id.slot);
         self.watcher_hears(
             id,
             name,
@@ -324,6 +325,7 @@ impl World {
                 by: id,
                 response,
                 charged,
+                has_unflushed_damage,
             },
         );
     }

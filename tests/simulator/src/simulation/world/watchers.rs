@@ -32,6 +32,8 @@ pub(super) struct Received {
     pub(super) response: Response,
     /// Size of the response in the outbox, in bytes.
     pub(super) charged: u64,
+    /// Whether the hub ended the watch while damaged history of its node was not flushed yet.
+    pub(super) has_unflushed_damage: bool,
 }
 
 /// Event of watches.
@@ -264,6 +266,7 @@ impl World {
             by,
             response,
             charged,
+            has_unflushed_damage,
         } = received;
         let Some(watcher) = self.watchers.of(name) else {
             return;
@@ -281,7 +284,8 @@ impl World {
                 self.observer.violate("I23", Some(by.slot), what);
             }
             Err(failure) => {
-                self.observer.watch_ended(by.slot, &watcher.view, &failure);
+                self.observer
+                    .watch_ended(by.slot, &watcher.view, &failure, has_unflushed_damage);
                 if matches!(failure.code, ErrorCode::Compacted | ErrorCode::WatchTooSlow) {
                     watcher.view.begins_anew();
                 }
