@@ -246,7 +246,7 @@ impl Observer {
 
     /// Checks that an LSM store holds the state as of the entry in its flush metadata, and returns that
     /// state.
-    fn check_base(&self, base: &TwinBase) -> Result<State<TwinView>, String> {
+    fn check_base(&mut self, base: &TwinBase) -> Result<State<TwinView>, String> {
         let reported = |error: StoreError| error.to_string();
         let view = base.view().map_err(reported)?;
         let Some(flush_metadata) = flush_metadata_in(&view).map_err(reported)? else {
@@ -332,7 +332,7 @@ impl Observer {
         are_same("the idempotency keys in the LSM store", found, names.into_iter())
     }
 
-    fn check_flush_metadata(&self, flush_metadata: &FlushMetadata) -> Result<(), String> {
+    fn check_flush_metadata(&mut self, flush_metadata: &FlushMetadata) -> Result<(), String> {
         let index = flush_metadata.applied.index.get();
         let found = (
             Some(flush_metadata.revision.0),
@@ -344,7 +344,8 @@ impl Observer {
             self.model.revision_at_index(index),
             self.model.log_time_at_index(index),
             self.model.oldest_kept_at_index(index),
-            self.state_hashes.get(&index).copied(),
+            // A freeze within a poll can be the first sight of this index. All other nodes must then agree with it.
+            Some(*self.state_hashes.entry(index).or_insert(flush_metadata.effects)),
         );
         if found != expected {
             return Err(format!(
