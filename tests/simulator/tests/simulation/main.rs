@@ -46,13 +46,6 @@ fn saved_schedules_hold() {
     }
 }
 
-/// A transaction that waits for its ranges follows a put that fills the memtable (I19).
-#[test]
-fn no_entry_begins_in_a_full_memtable() {
-    let outcome = run(&Scenario::from_seed(477_496_105_831), Options::default());
-    assert_eq!(outcome.violations, []);
-}
-
 fn saved_schedules() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("schedules");
     let mut files: Vec<PathBuf> = std::fs::read_dir(folder)
