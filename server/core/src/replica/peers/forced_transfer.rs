@@ -159,9 +159,10 @@ impl Relief {
 
     /// Returns whether the disks that `successor` needs for its election work now. Begins a probe to find that out.
     pub(super) fn can_win(&mut self, core: &mut Core, now: Time, successor: raft::NodeId) -> bool {
-        planted!("successor_judged_by_past_writes" => return self.is_stored(core, now, successor, core.raft.persisted_index().next()));
+        let is_stored = |relief: &Self, core: &Core, index| relief.is_stored(core, now, successor, index);
+        planted!("successor_judged_by_past_writes" => return is_stored(self, core, core.raft.persisted_index().next()));
         if let Some((probe, at)) = self.probe.filter(|(probe, _)| probe.term == core.raft.term()) {
-            if !self.is_stored(core, now, successor, probe.index) {
+            if !is_stored(self, core, probe.index) {
                 return false;
             }
             if now.since(at) < core.config.raft.election_timeout {
@@ -176,7 +177,7 @@ impl Relief {
         };
         self.probe = core.raft.propose(now, vec![probe]).ok().map(|probe| (probe, now));
         // A log that takes no entry although the others have all waits for this node's disk. No lease can be renewed.
-        self.probe.is_none() && self.is_stored(core, now, successor, core.raft.last().index)
+        self.probe.is_none() && is_stored(self, core, core.raft.last().index)
     }
 }
 
