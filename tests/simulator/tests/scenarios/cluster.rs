@@ -26,8 +26,14 @@ pub(super) trait Moves: Sized {
 
     /// Three nodes of one cluster that have elected a leader.
     fn ready(seed: u64) -> Cluster {
-        let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), seed);
-        (0..3).for_each(|machine| cluster.start(machine));
+        Cluster::ready_with((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), seed)
+    }
+
+    /// A ready cluster of nodes with these settings.
+    fn ready_with(configs: Vec<NodeConfig>, seed: u64) -> Cluster {
+        let machines = 0..configs.len();
+        let mut cluster = Cluster::new(configs, seed);
+        machines.for_each(|machine| cluster.start(machine));
         cluster.run_until("all nodes are ready", Cluster::all_ready);
         cluster
     }

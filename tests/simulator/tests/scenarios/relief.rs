@@ -158,10 +158,7 @@ fn process_that_sleeps_for_seconds_as_a_follower_disturbs_nobody() {
 }
 
 fn started(settings: impl Fn(usize) -> NodeConfig) -> Cluster {
-    let mut cluster = Cluster::new((1..=3).map(settings).collect(), 6);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all nodes are ready", Cluster::all_ready);
-    cluster
+    Cluster::ready_with((1..=3).map(settings).collect(), 6)
 }
 
 fn is_flush(event: &Input) -> bool {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{RosterChange, RosterError};
 
-use super::cluster::{Cluster, code, config, name, put};
-use super::members::{refusal, remove, voters, write};
+use super::cluster::{Cluster, Moves, code, config, name, put};
+use super::forced::removed_by_force;
+use super::members::{add, is_ready, joiner, refusal, remove, three_and, voters, write};
 use super::relief::elections;
 use super::reservations::change;
 use super::sites::place;
@@ -20,9 +21,7 @@ fn fill_disk(cluster: &mut Cluster, machine: usize) {
 /// A cluster and its machines, of which the first leads.
 fn started<const N: usize>() -> (Cluster, [usize; N]) {
     let numbers = Vec::from_iter(1..=N);
-    let mut cluster = Cluster::new((1..=N).map(|number| config(number, &numbers)).collect(), 8);
-    (0..N).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    let mut cluster = Cluster::ready_with((1..=N).map(|number| config(number, &numbers)).collect(), 8);
     cluster.run_for(Duration::from_secs(3));
     let leader = cluster.leader().unwrap();
     (cluster, std::array::from_fn(|distance| (leader + distance) % N))
@@ -133,6 +132,52 @@ fn r64_a_majority_of_full_disks_can_be_removed_one_by_one() {
         assert_eq!(code(&cluster.call(leader, remove(name(full + 1)))), None);
     }
     write(&mut cluster, leader, "after");
+}
+
+#[test]
+fn r64_force_overrides_the_check_of_the_disks() {
+    let (mut cluster, [leader, full, good]) = started();
+    fill_disk(&mut cluster, full);
+    cluster.run_for(Duration::from_secs(3));
+    assert_eq!(code(&cluster.call(leader, removed_by_force(good + 1))), None);
+    assert_eq!(voters(&cluster).len(), 2);
+}
+
+/// Adds a node that runs, and leaves time for its promotion.
+fn add_and_wait(cluster: &mut Cluster, via: usize, machine: usize) {
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(code(&cluster.call(via, add(name(machine + 1)))), None);
+    cluster.run_for(Duration::from_secs(10));
+}
+
+#[test]
+fn r64_a_learner_is_not_promoted_while_the_quorum_would_need_its_full_disk() {
+    for seed in 0..20 {
+        let mut cluster = Cluster::new(vec![config(1, &[1]), joiner(2, 1), joiner(3, 1)], seed);
+        (0..3).for_each(|machine| cluster.start(machine));
+        cluster.run_until("the first is ready", |cluster| is_ready(cluster, 0));
+        fill_disk(&mut cluster, 1);
+        add_and_wait(&mut cluster, 0, 1);
+        assert_eq!(voters(&cluster), ["node1"]);
+
+        add_and_wait(&mut cluster, 0, 2);
+        write(&mut cluster, 0, "beside a full voter");
+        assert_eq!(voters(&cluster).len(), 3);
+    }
+}
+
+#[test]
+fn r64_a_quorum_that_needs_a_full_disk_gains_working_voters_one_by_one() {
+    let mut cluster = three_and(vec![joiner(4, 1), joiner(5, 1)], 8);
+    cluster.kill(2);
+    fill_disk(&mut cluster, 1);
+    cluster.run_for(Duration::from_secs(10));
+    for machine in [3, 4] {
+        cluster.start(machine);
+        add_and_wait(&mut cluster, 0, machine);
+        assert_eq!(voters(&cluster).len(), machine + 1);
+    }
+    write(&mut cluster, 0, "after");
 }
 
 #[test]

@@ -22,6 +22,7 @@ use super::peers::standing::bootstrap::Bootstrapped;
 use super::peers::standing::loss::RejoinProgress;
 use super::peers::standing::newcomer::Newcomer;
 use super::repair::donor::Donor;
+use super::shared::input::Input;
 use super::shared::outbox::Outbox;
 use super::shared::warnings::Reported;
 use super::types::config::ReplicaSettings;
@@ -39,6 +40,9 @@ pub struct Replica {
     is_stopping: bool,
     /// See `Input::WallClock`.
     wall_origin_us: Option<u64>,
+    /// The last `Input::FreeSpace` before the log exists. The first report to the leader needs it, because the
+    /// promotion can precede the next measurement (R64).
+    early_space: Option<Input>,
     /// See `Input::Warning`.
     reported: Reported,
     /// The repair of a node that has lost its log and was admitted again.

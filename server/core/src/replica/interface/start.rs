@@ -91,6 +91,7 @@ impl Replica {
             phase,
             is_stopping: false,
             wall_origin_us: None,
+            early_space: None,
             reported: Reported::default(),
             rejoin: None,
             donor: Donor::default(),

@@ -83,5 +83,8 @@ impl Replica {
         self.out
             .log_event(LogEvent::Formed(bootstrapped.membership.clone()));
         self.phase = Phase::Formed(Box::new(formed));
+        if let Some(space) = self.early_space.take() {
+            let _ = self.handle(now, space);
+        }
     }
 }

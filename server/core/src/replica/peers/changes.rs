@@ -16,16 +16,17 @@ use std::time::Duration;
 
 use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{
-    Address, Answer, ClusterVersion, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request,
-    Response, RosterChange, RosterError, RosterRequest, Urls,
+    Address, Answer, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request, Response,
+    RosterChange, RosterError, RosterRequest, Urls,
 };
-use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{self as raft, ChangeChecks, ChangeError, ConfigurationChange, Index, RoleName, Time};
+use raftkv_raft::simulation::mark;
+use raftkv_raft::{self as raft, ChangeError, Index, RoleName, Time};
 
 use super::ForLeader;
 use super::Peers;
+use super::proposals::NotProposed;
 use super::standing::member::replacement::roster_with_successor;
-use crate::membership::{Initiator, Membership, Roster};
+use crate::membership::Initiator;
 use crate::replica::Hop;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
@@ -331,11 +332,6 @@ impl Peers {
             Ok(None) => return Look::Waits,
             Err(message) => return Look::Refused(message),
         };
-        if step.checks == ChangeChecks::All
-            && let Some(refusal) = self.refusal_for_disks(core, now, &step.membership)
-        {
-            return Look::Refused(refusal);
-        }
         let successor = match command {
             MemberCommand::Replace { name, .. } => self.candidate(core, now, name),
             _ => None,
@@ -345,7 +341,7 @@ impl Peers {
             |theirs| roster_with_successor(core, now, theirs, Initiator::Operator),
         );
         let version = core.members.version();
-        match propose_with_roster(core, now, (&step.membership, &roster, version), step.checks) {
+        match self.propose_with_roster(core, now, (&step.membership, &roster, version), step.checks) {
             Ok(()) => {
                 mark("change of members proposed");
                 change.stage = Stage::Proposed(step.subject);
@@ -353,17 +349,6 @@ impl Peers {
             }
             Err(error) => refused_or_later(&error),
         }
-    }
-
-    /// Proposes a configuration.
-    pub(super) fn propose_membership(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        membership: &Membership,
-        checks: ChangeChecks,
-    ) -> Result<(), ChangeError> {
-        propose(core, now, (membership, core.members.version()), checks)
     }
 
     fn wait_or_forward(
@@ -450,50 +435,16 @@ impl Peers {
     }
 }
 
-/// Proposes a configuration with a cluster version.
-pub(super) fn propose(
-    core: &mut Core,
-    now: Time,
-    (membership, version): (&Membership, ClusterVersion),
-    checks: ChangeChecks,
-) -> Result<(), ChangeError> {
-    let roster = core.members.roster().clone();
-    propose_with_roster(core, now, (membership, &roster, version), checks)
-}
-
-/// Proposes a configuration with a roster, which is adapted to the change of the members.
-pub(super) fn propose_with_roster(
-    core: &mut Core,
-    now: Time,
-    (membership, roster, version): (&Membership, &Roster, ClusterVersion),
-    checks: ChangeChecks,
-) -> Result<(), ChangeError> {
-    let mut roster = roster.following(core.members.current(), membership);
-    if let Some(now_us) = core
-        .clock
-        .own_wall_us(now)
-        .filter(|_| version > ClusterVersion::V1)
-    {
-        roster.date_places(core.members.current(), membership, now_us);
-    }
-    assert!(
-        version >= core.members.version(),
-        "the cluster version never decreases"
-    );
-    planted!("configuration_drops_promises" => core.promises.gathered.clear());
-    core.propose_promises(now)
-        .map_err(|_| ChangeError::NotCommittedInTerm)?;
-    let stamp = core.stamp(now);
-    let change = ConfigurationChange {
-        configuration: membership.configuration(),
-        stamp,
-        payload: membership.encode_with(&roster, version),
-        checks,
+pub(super) fn refused_or_later(reason: &NotProposed) -> Look {
+    let error = match reason {
+        NotProposed::Raft(error) => error,
+        NotProposed::BadDisk(name) => {
+            return Look::Refused(format!(
+                "the disk of {name} hangs or is nearly full, so writes would stop after this change: repair that \
+                 node first; nothing was changed"
+            ));
+        }
     };
-    core.raft.propose_change(now, change).map(drop)
-}
-
-pub(super) fn refused_or_later(error: &ChangeError) -> Look {
     match error {
         ChangeError::NotLeader { .. }
         | ChangeError::NotCommittedInTerm

@@ -139,19 +139,14 @@ impl Peers {
                 && !current.held.contains(&member.identity)
                 && core.raft.is_caught_up(now, raft::NodeId(member.identity.0))
         };
-        let Some(ready) = current
-            .members
-            .iter()
-            .find(is_ready)
-            .map(|member| member.identity)
-        else {
-            return;
+        let ready = current.members.iter().filter(is_ready);
+        let promotions = Vec::from_iter(ready.map(|member| current.with_promoted(member.identity)));
+        // A learner with a bad disk must not hold up the others.
+        let is_proposed = |next| {
+            self.propose_membership(core, now, next, ChangeChecks::All)
+                .is_ok()
         };
-        let next = current.with_promoted(ready);
-        if self
-            .propose_membership(core, now, &next, ChangeChecks::All)
-            .is_ok()
-        {
+        if promotions.iter().any(is_proposed) {
             mark("learner promoted");
         }
     }

@@ -14,9 +14,10 @@
 //! A node with stuck work reports that to the voters, and they reply to their leader with their own waits. An older
 //! build does not reply, so it is no successor in the third case.
 //!
-//! Leadership does not bounce. It never goes to a voter that is known to have trouble, and a node transfers it at
+//! Leadership never goes to a voter that is known to have trouble, and a node transfers it at
 //! most once per [`INTERVAL`]. A job that is slow everywhere shows in the waits of each node that has tried it. So
-//! it moves leadership at most once to each voter, even if only a leader runs it.
+//! it moves leadership at most once to each voter, even if only a leader runs it. Two voters can take turns only
+//! while neither has a working quorum, and lost links hide from each a bad disk that the other needs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -104,7 +105,7 @@ impl Relief {
             any_successor(&core.raft, now, is_able)
         };
         if core.space.is_low()
-            && let Some(successor) = successor(&|peer| self.rooms.has_room(now, peer.peer))
+            && let Some(successor) = successor(&|peer| self.rooms.reports_room(now, peer.peer))
         {
             return Some((Trouble::NoRoom, successor));
         }

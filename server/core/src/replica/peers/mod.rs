@@ -15,6 +15,7 @@
 //! urls.rs              announcements of URLs
 //! reachability.rs      members that cannot reach this node
 //! rooms.rs             the disk space of the members
+//! proposals.rs         the checks and the log entry of each change
 //! planned_transfer.rs  transfers of leadership on request, and before a stop
 //! preference.rs        transfers of leadership to a preferred member
 //! lags.rs              the lag of learners
@@ -31,6 +32,7 @@ mod lags;
 mod placement;
 mod planned_transfer;
 mod preference;
+mod proposals;
 mod raising;
 pub(super) mod reachability;
 mod rooms;

@@ -10,7 +10,8 @@ use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 
 use super::Peers;
 use super::change_steps::named;
-use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or_later};
+use super::changes::{Look, PendingChange, Stage, refused_or_later};
+use super::proposals::NotProposed;
 use super::roster_changes::majority_wait;
 use crate::membership::{Membership, Preference};
 use crate::replica::peers::standing::TELL_INTERVAL;
@@ -94,29 +95,26 @@ impl Peers {
                 ),
             };
         }
-        if let Some(refusal) = self.refusal_for_disks(core, now, &members) {
-            return Look::Refused(refusal);
-        }
         let checks = match members.outgoing {
             Some(_) => ChangeChecks::All,
             None => ChangeChecks::SameMembers,
         };
-        match propose_with_roster(core, now, (&members, &roster, core.members.version()), checks) {
+        match self.propose_with_roster(core, now, (&members, &roster, core.members.version()), checks) {
             Ok(()) => {
                 mark("preference or switch of voters proposed");
                 pending.stage = Stage::Placed(core.raft.last().index);
                 Look::Waits
             }
-            Err(ChangeError::NotCaughtUp { .. } | ChangeError::QuorumNotAlive { .. })
+            Err(NotProposed::Raft(ChangeError::NotCaughtUp { .. } | ChangeError::QuorumNotAlive { .. }))
                 if now.since(pending.since) < majority_wait(core) =>
             {
                 Look::Waits
             }
-            Err(ChangeError::NotCaughtUp { node }) => Look::Refused(format!(
+            Err(NotProposed::Raft(ChangeError::NotCaughtUp { node })) => Look::Refused(format!(
                 "{} lags or does not answer, so it cannot become a voter: wait for it, or leave it out; nothing was changed",
                 members.member(node).map_or("a member", |member| &member.name.0)
             )),
-            Err(ChangeError::QuorumNotAlive { voters, alive }) => Look::Refused(format!(
+            Err(NotProposed::Raft(ChangeError::QuorumNotAlive { voters, alive })) => Look::Refused(format!(
                 "only {alive} of these {voters} members answer, which is no majority, so the cluster would stop; nothing was changed"
             )),
             Err(error) => refused_or_later(&error),

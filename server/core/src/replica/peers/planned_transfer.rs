@@ -5,7 +5,7 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{self as raft, ChangeChecks, Time};
 
 use super::Peers;
-use super::changes::{Look, PendingChange, Stage, propose_with_roster};
+use super::changes::{Look, PendingChange, Stage};
 use super::preference::{SUSPENSION, is_preferred};
 use crate::replica::shared::core::Core;
 
@@ -80,7 +80,7 @@ impl Peers {
             let (members, mut roster) = (members.clone(), core.members.roster().clone());
             roster.preference.from_us = until_us;
             // After a refusal the next look repeats it.
-            let _ = propose_with_roster(
+            let _ = self.propose_with_roster(
                 core,
                 now,
                 (&members, &roster, core.members.version()),

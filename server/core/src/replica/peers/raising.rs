@@ -211,9 +211,16 @@ impl Peers {
             (true, _) if !leads => return Next::Forward(address.clone()),
             (true, true) => return refusal(ErrorCode::MembershipRefused, changes::IN_PROGRESS),
             (true, false) => {
-                let members = core.members.current().clone();
+                let (members, roster) = (core.members.current().clone(), core.members.roster().clone());
                 raise.is_proposed = self.may_change(core)
-                    && changes::propose(core, now, (&members, TARGET), ChangeChecks::SameMembers).is_ok();
+                    && self
+                        .propose_with_roster(
+                            core,
+                            now,
+                            (&members, &roster, TARGET),
+                            ChangeChecks::SameMembers,
+                        )
+                        .is_ok();
             }
         }
         Next::Wait

@@ -51,33 +51,38 @@ impl Rooms {
     }
 
     /// Returns whether this node has reported that its disk has space.
-    pub(super) fn has_room(&self, now: Time, node: raft::NodeId) -> bool {
+    pub(super) fn reports_room(&self, now: Time, node: raft::NodeId) -> bool {
         self.report(now, node).is_some_and(|report| !report.is_low)
+    }
+
+    /// Returns whether this node or another member has room. One without a report counts as having it.
+    pub(super) fn has_room(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        match node == core.raft.id() {
+            true => !core.space.is_low(),
+            false => !self.is_low(now, node),
+        }
     }
 
     fn has_low_member(&self, now: Time) -> bool {
         self.0.keys().any(|node| self.is_low(now, *node))
     }
 
-    /// Describes the lack of a quorum with room. A voter without a report counts as having room.
+    /// Describes the lack of a quorum with room.
     fn lack(&self, core: &Core, now: Time) -> Option<Lack> {
         let voters = core.raft.configuration();
-        let is_low = |node| match node == core.raft.id() {
-            true => core.space.is_low(),
-            false => self.is_low(now, node),
-        };
+        let has_room = |node| self.has_room(core, now, node);
         let answers = |node| answers(core, now, node);
-        if is_quorum(voters, |node| answers(node) && !is_low(node)) {
+        if is_quorum(voters, |node| answers(node) && has_room(node)) {
             return None;
         }
-        let is_due_to_silence = is_quorum(voters, |node| !is_low(node));
+        let is_due_to_silence = is_quorum(voters, has_room);
         // Without any quorum, more space would not help.
         if is_due_to_silence && !is_quorum(voters, answers) {
             return None;
         }
         let low = core.members.current().everyone().filter(|member| {
             let node = raft::NodeId(member.identity.0);
-            voters.is_voter(node) && is_low(node)
+            voters.is_voter(node) && !has_room(node)
         });
         let names: Vec<_> = low.map(|member| member.name.to_string()).collect();
         Some(Lack {
@@ -110,7 +115,8 @@ fn answers(core: &Core, now: Time, node: raft::NodeId) -> bool {
     core.is_alive(now, identity) || (is_new && heard.is_some_and(|heard| now.since(heard) < ALIVE))
 }
 
-/// Returns whether the voters that count are a majority, in both halves of a joint configuration (R58).
+/// Returns whether the voters that count are a majority, in both halves of a joint configuration (R58). Unlike Raft's
+/// own test it accepts a configuration without voters, which a request can name.
 pub(super) fn is_quorum(configuration: &Configuration, counts: impl Fn(raft::NodeId) -> bool) -> bool {
     let is_majority =
         |half: &BTreeSet<raft::NodeId>| half.iter().filter(|node| counts(**node)).count() > half.len() / 2;

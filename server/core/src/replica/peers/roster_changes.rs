@@ -15,7 +15,8 @@ use raftkv_protocol::{
 use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 
 use super::Peers;
-use super::changes::{Look, PendingChange, Stage, propose_with_roster, refused_or_later};
+use super::changes::{Look, PendingChange, Stage, refused_or_later};
+use super::proposals::NotProposed;
 use crate::membership::{Membership, Roster};
 use crate::replica::shared::core::Core;
 
@@ -60,21 +61,24 @@ impl Peers {
             Ok(Step::HandOver) => return self.leave_by_handing_over(core, now),
             Err(error) => return Look::Declined(error),
         };
-        if self.refusal_for_disks(core, now, &members).is_some() {
-            return Look::Declined(RosterError::NoLiveMajority);
-        }
         let version = core.members.version();
 
-        match propose_with_roster(core, now, (&members, &roster, version), checks) {
+        match self.propose_with_roster(core, now, (&members, &roster, version), checks) {
             Ok(()) => {
                 pending.stage = Stage::ProposedById;
                 Look::Waits
             }
-            Err(ChangeError::NotCaughtUp { .. }) => Look::Declined(RosterError::NotCaughtUp),
-            Err(ChangeError::QuorumNotAlive { .. }) if now.since(pending.since) < majority_wait(core) => {
+            Err(NotProposed::Raft(ChangeError::NotCaughtUp { .. })) => {
+                Look::Declined(RosterError::NotCaughtUp)
+            }
+            Err(NotProposed::Raft(ChangeError::QuorumNotAlive { .. }))
+                if now.since(pending.since) < majority_wait(core) =>
+            {
                 Look::Waits
             }
-            Err(ChangeError::QuorumNotAlive { .. }) => Look::Declined(RosterError::NoLiveMajority),
+            Err(NotProposed::Raft(ChangeError::QuorumNotAlive { .. }) | NotProposed::BadDisk(_)) => {
+                Look::Declined(RosterError::NoLiveMajority)
+            }
             Err(error) => refused_or_later(&error),
         }
     }

@@ -7,7 +7,6 @@ use raftkv_protocol::{
 use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 
 use super::Peers;
-use super::changes::propose_with_roster;
 use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
@@ -53,7 +52,8 @@ impl Peers {
         if next != *core.members.roster() {
             let (members, version) = (core.members.current().clone(), core.members.version());
             // After a refusal the members repeat their reports.
-            let _ = propose_with_roster(core, now, (&members, &next, version), ChangeChecks::SameMembers);
+            let _ =
+                self.propose_with_roster(core, now, (&members, &next, version), ChangeChecks::SameMembers);
         }
     }
 }

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftkv_protocol::NodeId;
+use raftkv_protocol::{NodeId, NodeName};
 use raftkv_raft::internal::any_successor;
-use raftkv_raft::{self as raft, Time};
+use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::Peers;
 use super::forced_transfer::is_unable;
@@ -58,36 +58,31 @@ impl Peers {
         }
     }
 
-    fn has_room(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
-        match node == core.raft.id() {
-            true => !core.space.is_low(),
-            false => !self.is_low(now, node),
-        }
-    }
-
     fn works(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
-        self.runs(core, now, node) && self.has_room(core, now, node)
+        self.runs(core, now, node) && self.relief.rooms.has_room(core, now, node)
     }
 
-    /// The refusal of a change whose quorum would need a bad disk. Raft refuses one that needs a silent voter.
-    pub(super) fn refusal_for_disks(&self, core: &Core, now: Time, next: &Membership) -> Option<String> {
+    /// A voter with a bad disk that the quorum would need after a change. Raft checks for silent voters.
+    pub(super) fn needed_bad_disk(&self, core: &Core, now: Time, next: &Membership) -> Option<NodeName> {
         let (current, wanted) = (core.raft.configuration(), next.configuration().without_outgoing());
         // If no quorum has room anyway, the way to larger disks takes several changes.
-        let is_full = !is_quorum(current, |node| self.has_room(core, now, node));
-        let works = |node| self.runs(core, now, node) && (is_full || self.has_room(core, now, node));
+        let is_full = !is_quorum(current, |node| self.relief.rooms.has_room(core, now, node));
+        let works =
+            |node| self.runs(core, now, node) && (is_full || self.relief.rooms.has_room(core, now, node));
         let answers = |node: raft::NodeId| core.is_alive(now, NodeId(node.0));
         if wanted.voters == current.voters || is_quorum(&wanted, works) || !is_quorum(&wanted, answers) {
+            return None;
+        }
+        // The way back to a working quorum can take several further voters.
+        let working = |voters: &BTreeSet<raft::NodeId>| voters.iter().filter(|node| works(**node)).count();
+        if !is_quorum(current, works) && working(&wanted.voters) > working(&current.voters) {
             return None;
         }
         let bad = wanted
             .voters
             .iter()
             .find(|node| answers(**node) && !works(**node))?;
-        Some(format!(
-            "the disk of {} hangs or is nearly full, so writes would stop after this change: repair that node \
-             first; nothing was changed",
-            next.member(*bad)?.name
-        ))
+        Some(next.member(*bad)?.name.clone())
     }
 
     pub(super) fn search_bridge(&mut self, core: &Core, now: Time) {
@@ -102,7 +97,8 @@ impl Peers {
     }
 
     fn best_bridge(&self, core: &Core, now: Time) -> Option<Bridge> {
-        if is_quorum(core.raft.configuration(), |node| self.works(core, now, node)) {
+        let works = |node| self.works(core, now, node);
+        if core.raft.role() != RoleName::Leader || is_quorum(core.raft.configuration(), works) {
             return None;
         }
         let node = any_successor(&core.raft, now, |peer| {

@@ -11,7 +11,6 @@ use raftkv_raft::{ChangeChecks, RoleName, Time};
 
 use super::super::ALIVE;
 use crate::replica::peers::Peers;
-use crate::replica::peers::changes::propose_with_roster;
 use crate::replica::shared::core::Core;
 use crate::replica::{Warning, WarningKind};
 
@@ -58,7 +57,8 @@ impl Peers {
             let mut roster = core.members.roster().clone();
             roster.dismiss(rival, stopped_us.max(core.clock.own_wall_us(now).unwrap_or(0)));
             // After a refusal, the next announcement repeats it.
-            let _ = propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::SameMembers);
+            let _ =
+                self.propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::SameMembers);
         }
     }
 }

@@ -26,8 +26,8 @@ use raftkv_raft::{self as raft, ChangeChecks, ChangeError, RoleName, Term, Time}
 use super::super::LASTING;
 use crate::membership::{Initiator, Membership, Replacement, Roster};
 use crate::replica::peers::Peers;
-use crate::replica::peers::changes::propose_with_roster;
 use crate::replica::peers::follow_ups::learner;
+use crate::replica::peers::proposals::NotProposed;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Warning, WarningKind};
@@ -206,9 +206,9 @@ impl Peers {
         let members = with_successor(core.members.current(), old, theirs);
         let roster = roster_with_successor(core, now, theirs, Initiator::Leader);
         let version = core.members.version();
-        match propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::All) {
+        match self.propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::All) {
             Ok(()) => mark("member replaced without an operator"),
-            Err(ChangeError::QuorumNotAlive { voters, alive }) => {
+            Err(NotProposed::Raft(ChangeError::QuorumNotAlive { voters, alive })) => {
                 return RejoinVerdict::Waits(format!(
                     "only {alive} of {voters} voters respond; start the other nodes"
                 ));
