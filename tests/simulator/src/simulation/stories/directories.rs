@@ -59,7 +59,7 @@ impl Site {
     }
 
     /// Starts a copy beside its original, and then stops the original for a while. The copy or the other members restart.
-    fn run_copy(&mut self, slot: usize, rng: &mut Rng) {
+    pub(super) fn run_copy(&mut self, slot: usize, rng: &mut Rng) {
         let copy = self.copy_directory(slot);
         self.run_for(rng.u64(..3 * SECOND));
         self.start(copy);

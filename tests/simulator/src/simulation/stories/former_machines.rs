@@ -52,7 +52,7 @@ impl Site {
     }
 
     /// Moves a member as the manual says: it ends when all members have stored the new address.
-    fn move_member(&mut self, slot: usize) {
+    pub(super) fn move_member(&mut self, slot: usize) {
         self.cut_off(&[]);
         self.slots_of(Role::Member)
             .into_iter()

@@ -39,6 +39,10 @@ enum Move {
     PutBackOlder(Who),
     /// Restarts from a copy that was made in two passes.
     CopyInTwoPasses(Who),
+    /// Moves to a new machine. The former one keeps its directory.
+    Relocate(Who),
+    /// Runs a copy of the directory beside the node, and then without it.
+    RunCopy(Who),
     CutOff(Who),
     FailDuringACatchUp,
 }
@@ -89,6 +93,8 @@ impl Move {
             Move::SetAside(who) => who.each(site, |site, slot| site.wipe(slot, true)),
             Move::PutBackOlder(who) => who.each(site, |site, slot| site.put_back_older(slot, rng)),
             Move::CopyInTwoPasses(who) => who.each(site, |site, slot| site.copy_in_two_passes(slot, rng)),
+            Move::Relocate(who) => who.each(site, Site::move_member),
+            Move::RunCopy(who) => who.each(site, |site, slot| site.run_copy(slot, rng)),
             Move::CutOff(who) => site.cut_off(&who.slots(site)),
             Move::FailDuringACatchUp => {
                 Who::Leader.each(site, |site, slot| {
