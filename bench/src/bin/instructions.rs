@@ -1,7 +1,7 @@
 //! Repeats one call on a running server, one after another, so that `instructions.sh` can count what the server does for it.
 
 use std::error::Error;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftkv_client::Client;
 use raftkv_etcd::Channel;
@@ -13,6 +13,10 @@ const USAGE: &str = "usage: instructions native|http|etcd put|get|renewal COUNT 
 
 const KEY: &str = "key";
 const VALUE: [u8; 256] = [b'v'; 256];
+
+/// Number and interval of the bursts of renewals.
+const BURSTS: u32 = 50;
+const BURST_INTERVAL: Duration = Duration::from_millis(40);
 
 type Outcome = Result<(), Box<dyn Error>>;
 
@@ -33,8 +37,24 @@ async fn main() -> Outcome {
     }
 }
 
+/// Yields an item whenever a call is due.
+///
+/// The renewals of 20 ms share a log entry, so a slower machine would write more entries for them. Hence they are spread over
+/// [`BURSTS`], each with one further call. Any two runs then have the same entries, which cancel in their difference.
+fn turns(call: &str, count: u32) -> impl Iterator<Item = u32> {
+    let bursts = if call == "renewal" { BURSTS } else { 0 };
+    let (calls, mut due) = (count + bursts, Instant::now());
+    (0..calls).inspect(move |turn| {
+        let begins_burst = turn * bursts % calls < bursts;
+        if begins_burst {
+            std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            due = Instant::now() + BURST_INTERVAL;
+        }
+    })
+}
+
 async fn call_natively(client: &Client, call: &str, count: u32, lease: LeaseId) -> Outcome {
-    for _ in 0..count {
+    for _ in turns(call, count) {
         match call {
             "put" => drop(client.set(KEY, VALUE.to_vec()).await?),
             "get" => drop(client.get(KEY).await?.ok_or("the key is lost")?),
@@ -51,7 +71,7 @@ fn call_http(address: &str, call: &str, count: u32, lease: LeaseId) -> Outcome {
         format!("http://{address}/v1/kv/{KEY}"),
         format!("http://{address}/v1/leases/{lease}/renew"),
     );
-    for _ in 0..count {
+    for _ in turns(call, count) {
         let mut response = match call {
             "put" => agent.put(&key).send(&VALUE)?,
             "get" => agent.get(&key).call()?,
@@ -76,7 +96,7 @@ async fn call_etcd(address: &str, call: &str, count: u32, lease: LeaseId) -> Out
         .stream("/etcdserverpb.Lease/LeaseKeepAlive", &renewal)
         .await?;
     renewals.next::<LeaseResponse>().await?;
-    for _ in 0..count {
+    for _ in turns(call, count) {
         match call {
             "put" => _ = channel.call::<Done>("/etcdserverpb.KV/Put", &put).await?,
             "get" => drop(
