@@ -77,7 +77,9 @@ pub enum Error {
         after: Duration,
     },
     /// The write was sent, and may or may not have been applied.
-    #[error("the outcome of the write is unknown ({reason}): read the key before writing again")]
+    #[error(
+        "the outcome of the write is unknown ({reason}): read the key before writing again, or check the status after a change of the cluster"
+    )]
     OutcomeUnknown {
         /// Reason why there is no answer.
         reason: UnknownReason,

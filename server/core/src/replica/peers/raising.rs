@@ -87,7 +87,10 @@ impl Raise {
             match self.replies.get(&member.identity) {
                 Some(highest) => format!("{name} can apply only version {highest} (upgrade it)"),
                 None if is_alive => format!("{name} reports no version above 1 (upgrade it)"),
-                None => format!("{name} does not answer (start it, or run `kvctl member remove {name}`)"),
+                None => format!(
+                    "{name} does not answer (start it, or wait until it has rejoined; if it is gone for good, run \
+                     `kvctl member remove {name}`)"
+                ),
             }
         };
         let reasons: Vec<String> = blockers.iter().map(reason).collect();
