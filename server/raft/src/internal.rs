@@ -1,7 +1,7 @@
 //! Items that only the crates of raftkv need. **They are unstable:** any release can change or remove them.
 
 use crate::role::Role;
-use crate::{NodeId, PeerProgress, Raft, Time};
+use crate::{ChangeChecks, ChangeError, Configuration, NodeId, PeerProgress, Raft, Time};
 
 /// The best successor that is `able`, for a leader that cannot work. If no voter that stays qualifies, it is an outgoing
 /// one, because the change may need that work to complete (R66).
@@ -20,5 +20,18 @@ pub fn transfer_to_any(raft: &mut Raft, now: Time, able: impl Fn(&PeerProgress) 
     match &mut raft.role {
         Role::Leader(leader) => leader.transfer_to_any(&mut raft.shared, now, able),
         Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => None,
+    }
+}
+
+/// Makes all checks of [`Raft::propose_change`], and proposes nothing.
+///
+/// # Errors
+/// See [`ChangeError`].
+pub fn check_change(raft: &Raft, now: Time, wanted: &Configuration) -> Result<(), ChangeError> {
+    match &raft.role {
+        Role::Leader(leader) => leader.check_change(&raft.shared, now, wanted, ChangeChecks::All),
+        Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => Err(ChangeError::NotLeader {
+            leader: raft.leader(),
+        }),
     }
 }

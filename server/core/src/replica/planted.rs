@@ -661,4 +661,20 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "learner_slows_the_leader",
         "the backlog of a learner makes the leader admit less work (R150)",
     ),
+    (
+        "unreported_disk_taken_for_good",
+        "a restarted leader changes the voters before it knows their disks (R64)",
+    ),
+    (
+        "room_reported_without_stuck_work",
+        "a restarted leader knows the free space of a voter, but not yet that its disk hangs (R64)",
+    ),
+    (
+        "voters_changed_without_a_probe",
+        "a change is accepted although its quorum needs a voter that has just stopped storing (R64)",
+    ),
+    (
+        "waits_of_learners_ignored",
+        "a learner with stuck work is promoted, although the quorum then needs it (R64)",
+    ),
 ];

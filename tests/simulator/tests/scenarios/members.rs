@@ -69,7 +69,7 @@ pub(super) fn replace(name: NodeName) -> Request {
     Request::Member(MemberCommand::Replace { name, force })
 }
 
-fn promote(name: NodeName) -> Request {
+pub(super) fn promote(name: NodeName) -> Request {
     let force = Force::No;
     Request::Member(MemberCommand::Promote { name, force })
 }
@@ -394,6 +394,21 @@ fn lost_disk_is_replaced_under_the_same_name_and_address() {
         let read = cluster.call(lost, get("before", Consistency::Linearizable));
         assert!(found(&read).is_some());
     }
+}
+
+#[test]
+fn replaced_learner_stays_a_learner() {
+    let mut cluster = three_and(vec![joiner(4, 1)], 225);
+    cluster.start(3);
+    assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
+    cluster.run_until("it is ready", Cluster::all_ready);
+    cluster.wipe(3);
+    cluster.start_with(3, |start| start.settings.may_repair = false);
+    assert_eq!(code(&cluster.call(0, replace(name(4)))), None);
+    cluster.run_for(Duration::from_secs(10));
+    assert!(cluster.all_ready());
+    assert_eq!(voters(&cluster), ["node1", "node2", "node3"]);
+    assert_eq!(cluster.node(0).status(cluster.now).members.len(), 4);
 }
 
 #[test]

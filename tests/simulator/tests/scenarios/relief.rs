@@ -14,7 +14,7 @@ use raftkv_core::replica::{LogEvent, NodeConfig};
 
 const HARDLY_ANY: u64 = 1 << 20;
 const PLENTY: u64 = 1 << 40;
-const FOR_GOOD: Duration = Duration::from_secs(1_000_000);
+pub(super) const FOR_GOOD: Duration = Duration::from_secs(1_000_000);
 
 /// A cluster whose members have reported their free disk space.
 fn ready(seed: u64) -> Cluster {
@@ -161,7 +161,7 @@ fn started(settings: impl Fn(usize) -> NodeConfig) -> Cluster {
     Cluster::ready_with((1..=3).map(settings).collect(), 6)
 }
 
-fn is_flush(event: &Input) -> bool {
+pub(super) fn is_flush(event: &Input) -> bool {
     matches!(event, Input::MemtableFlushed { .. })
 }
 
@@ -170,7 +170,7 @@ fn is_snapshot_read(event: &Input) -> bool {
 }
 
 /// Sends ten writes of new keys each second, without waiting for their answers.
-fn load(cluster: &mut Cluster, via: usize, seconds: u64) {
+pub(super) fn load(cluster: &mut Cluster, via: usize, seconds: u64) {
     for _ in 0..10 * seconds {
         cluster.ask(via, put(&format!("at{}", cluster.now.0), "value"));
         cluster.run_for(Duration::from_millis(100));

@@ -273,7 +273,17 @@ fn a_switch_needs_voters_that_hear_each_other_and_passes_over_one_that_does_not(
 fn the_survivor_is_named_when_the_first_site_is_lost_during_a_switch() {
     let mut cluster = two_sites(11);
     cluster.run_for(seconds(2));
-    cluster.ask(cluster.leader().unwrap(), place(Placement::Voters, &[3, 4, 5]));
+    let leader = cluster.leader().unwrap();
+    cluster.ask(leader, place(Placement::Voters, &[3, 4, 5]));
+    cluster.run_until("the switch is proposed", |cluster| {
+        cluster
+            .node(leader)
+            .raft()
+            .unwrap()
+            .configuration()
+            .outgoing
+            .is_some()
+    });
     cluster.run_for(ONE_WAY + ONE_WAY / 2);
     (0..3).for_each(|machine| cluster.kill(machine));
     cluster.run_for(seconds(10));

@@ -7,6 +7,7 @@ use raftkv_protocol::{Consistency, ErrorCode, NodeId, Revision};
 
 use super::cluster::{Cluster, address, code, config, found, get, name, put};
 use super::flushes::{tiny, write_many};
+use super::forced::removed_by_force;
 use super::members::{remove, transfer};
 use super::snapshots::installs;
 use raftkv_core::internal::RemainingFiles;
@@ -167,7 +168,7 @@ fn r108_an_uncommitted_configuration_does_not_make_a_former_machine_newer() {
     for number in 0..40 {
         cluster.ask(2, put(&format!("k{number}"), "v"));
     }
-    cluster.ask(2, remove(name(1)));
+    cluster.ask(2, removed_by_force(1));
     cluster.run_for(Duration::from_millis(100));
     assert_ne!(cluster.remains(2).membership, cluster.remains(0).membership);
     cluster.kill(2);

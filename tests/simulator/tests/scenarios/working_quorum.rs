@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::Placement;
-use raftkv_protocol::{RosterChange, RosterError};
+use raftkv_protocol::internal::{Message, Placement};
+use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RosterChange, RosterError};
 
-use super::cluster::{Cluster, Moves, code, config, name, put};
+use super::cluster::{Cluster, Moves, code, config, delete, name, put};
+use super::flushes::tiny;
 use super::forced::removed_by_force;
-use super::members::{add, is_ready, joiner, refusal, remove, three_and, voters, write};
-use super::relief::elections;
+use super::members::{add, add_held, is_ready, joiner, promote, refusal, remove, three_and, voters, write};
+use super::relief::{FOR_GOOD, elections, is_flush, load};
 use super::reservations::change;
 use super::sites::place;
 
@@ -16,6 +17,21 @@ const FAULTS: [fn(&mut Cluster, usize); 2] = [Cluster::stall_disk, fill_disk];
 
 fn fill_disk(cluster: &mut Cluster, machine: usize) {
     cluster.measure(machine, 1 << 20);
+}
+
+/// Leaves too little space for a quorum, but enough to follow the log.
+fn nearly_fill_disk(cluster: &mut Cluster, machine: usize) {
+    cluster.measure(machine, cluster.settings(machine).retention.reserve_bytes / 4 * 3);
+}
+
+/// Makes a node's flush hang while writes need it. Unlike a node whose log hangs, it still answers a new leader.
+fn stall_flush(cluster: &mut Cluster, machine: usize) {
+    let mut settings = cluster.settings(machine).clone();
+    settings.store = tiny(1).store;
+    cluster.reconfigure(machine, settings);
+    cluster.start(machine);
+    cluster.slow_down(machine, is_flush, FOR_GOOD);
+    load(cluster, cluster.leader().unwrap(), 4);
 }
 
 /// A cluster and its machines, of which the first leads.
@@ -122,6 +138,48 @@ fn r64_a_voter_that_may_return_is_not_removed_while_another_has_a_bad_disk() {
 }
 
 #[test]
+fn r64_a_change_is_refused_at_once_after_a_needed_voter_has_failed() {
+    for failure in [Cluster::stall_disk, Cluster::kill] {
+        for is_switch in [false, true] {
+            let (mut cluster, [leader, bad, good]) = started();
+            failure(&mut cluster, bad);
+            let request = match is_switch {
+                true => place(Placement::Voters, &[leader, bad]),
+                false => remove(name(good + 1)),
+            };
+            let response = cluster.call(leader, request);
+            assert_eq!(code(&response), Some(ErrorCode::MembershipRefused));
+            write(&mut cluster, leader, "after");
+        }
+    }
+}
+
+#[test]
+fn r64_a_voter_that_has_stopped_storing_does_not_become_needed_when_all_disks_are_full() {
+    let (mut cluster, [leader, stopped, other]) = started();
+    fill_disk(&mut cluster, stopped);
+    write(&mut cluster, leader, "missed");
+    [leader, other]
+        .into_iter()
+        .for_each(|at| nearly_fill_disk(&mut cluster, at));
+    cluster.run_for(Duration::from_millis(100));
+    // The request ends before a snapshot could help that voter.
+    let removal = cluster.ask_within(leader, remove(name(other + 1)), Duration::from_secs(2));
+    let response = cluster.wait(removal);
+    let reason = format!("{} did not store a new log entry", name(stopped + 1));
+    assert!(refusal(&response).contains(&reason), "{response:?}");
+    assert_eq!(code(&cluster.call(leader, delete("missed"))), None);
+}
+
+#[test]
+fn r64_a_full_learner_is_not_promoted_beside_a_full_voter() {
+    let mut cluster = one_and_a_joiner();
+    (0..2).for_each(|at| nearly_fill_disk(&mut cluster, at));
+    add_and_wait(&mut cluster, 0, 1);
+    assert_eq!(voters(&cluster), ["node1"]);
+}
+
+#[test]
 fn r64_a_majority_of_full_disks_can_be_removed_one_by_one() {
     let (mut cluster, [leader, one, other]) = started();
     [one, other]
@@ -164,6 +222,107 @@ fn r64_a_learner_is_not_promoted_while_the_quorum_would_need_its_full_disk() {
         write(&mut cluster, 0, "beside a full voter");
         assert_eq!(voters(&cluster).len(), 3);
     }
+}
+
+/// One voter, and a node that asks to join.
+fn one_and_a_joiner() -> Cluster {
+    let mut cluster = Cluster::new(vec![config(1, &[1]), joiner(2, 1)], 8);
+    (0..2).for_each(|machine| cluster.start(machine));
+    cluster.run_until("the first is ready", |cluster| is_ready(cluster, 0));
+    cluster
+}
+
+fn is_room_report(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Peer(PeerMessage::Membership(MembershipMessage::Room(_)))
+    )
+}
+
+#[test]
+fn r64_a_restarted_leader_does_not_promote_a_learner_with_a_full_disk() {
+    let mut cluster = one_and_a_joiner();
+    nearly_fill_disk(&mut cluster, 1);
+    add_and_wait(&mut cluster, 0, 1);
+    // The restarts fall at different times between two reports.
+    for _ in 0..10 {
+        cluster.start(0);
+        cluster.run_for(Duration::from_millis(4300));
+        assert_eq!(voters(&cluster), ["node1"]);
+        write(&mut cluster, 0, "beside a full learner");
+    }
+    let remark = cluster.node(1).status(cluster.now).not_ready_because;
+    assert!(remark.unwrap().contains("Its disk is nearly full"));
+    cluster.measure(1, 1 << 40);
+    cluster.run_until("it is promoted", |cluster| voters(cluster).len() == 2);
+}
+
+#[test]
+fn r64_a_restarted_leader_keeps_the_voter_that_makes_up_for_a_bad_disk() {
+    for fault in [nearly_fill_disk, stall_flush] {
+        for pause_ms in (0..2000).step_by(100) {
+            let (mut cluster, [leader, bad, good]) = started();
+            fault(&mut cluster, bad);
+            write_and_wait(&mut cluster, leader, 7);
+            cluster.run_for(Duration::from_millis(pause_ms));
+            // Both good voters forget the reports, and one of them wins the election.
+            cluster.isolate(bad);
+            [leader, good].into_iter().for_each(|at| cluster.start(at));
+            cluster.run_until("a leader", |cluster| cluster.leader().is_some());
+            cluster.rejoin(bad);
+            cluster.run_for(2 * cluster.settings(bad).raft.heartbeat_interval);
+            let leads = cluster.leader().unwrap();
+            let spare = if leads == good { leader } else { good };
+            let response = cluster.call(leads, remove(name(spare + 1)));
+            let reason = refusal(&response);
+            assert!(
+                reason.contains(&format!("the disk of {}", name(bad + 1))),
+                "{reason}"
+            );
+        }
+    }
+}
+
+#[test]
+fn r64_a_change_waits_for_the_reports_that_its_quorum_needs() {
+    let mut cluster = one_and_a_joiner();
+    cluster.loses = Some(is_room_report);
+    add_and_wait(&mut cluster, 0, 1);
+    assert_eq!(voters(&cluster), ["node1"]);
+    let response = cluster.call(0, promote(name(2)));
+    assert!(refusal(&response).contains("node2 has not reported"));
+
+    let (mut cluster, [leader, one, _]) = started();
+    cluster.loses = Some(is_room_report);
+    cluster.run_for(Duration::from_secs(6));
+    let removal = cluster.ask(leader, remove(name(one + 1)));
+    cluster.run_for(Duration::from_millis(100));
+    assert!(cluster.answer(removal).is_none());
+    cluster.loses = None;
+    assert_eq!(code(&cluster.wait(removal)), None);
+}
+
+#[test]
+fn r64_the_first_release_is_promoted_although_it_sends_no_reports() {
+    let mut cluster = Cluster::new(vec![config(1, &[1, 2]), config(2, &[1, 2]), joiner(3, 1)], 8);
+    cluster.set_old_builds(&[1, 2]);
+    cluster.loses = Some(is_room_report);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("the first is ready", |cluster| is_ready(cluster, 0));
+    add_and_wait(&mut cluster, 0, 2);
+    assert_eq!(voters(&cluster).len(), 3);
+}
+
+#[test]
+fn r64_a_learner_whose_flush_hangs_is_not_promoted_into_the_quorum() {
+    let mut cluster = one_and_a_joiner();
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(code(&cluster.call(0, add_held(name(2)))), None);
+    cluster.run_until("it is ready", Cluster::all_ready);
+    stall_flush(&mut cluster, 1);
+    cluster.run_for(Duration::from_secs(7));
+    let response = cluster.call(0, promote(name(2)));
+    assert!(refusal(&response).contains("the disk of node2"));
 }
 
 #[test]

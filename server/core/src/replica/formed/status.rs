@@ -100,9 +100,13 @@ impl Formed {
             ));
         }
         if !is_counted(core) {
+            let disk = match core.space.is_low() {
+                true => ". Its disk is nearly full, which can prevent that: free disk space",
+                false => "",
+            };
             return Some(format!(
                 "joining: this node has caught up, and waits until the leader {leader} has made it a voter; do not stop \
-                 another node before that"
+                 another node before that{disk}"
             ));
         }
         self.peers.awaited_peer(core).map(|peer| {

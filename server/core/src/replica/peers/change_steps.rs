@@ -7,7 +7,7 @@ use raftkv_raft::{self as raft, ChangeChecks, Time};
 use super::Peers;
 use super::follow_ups::learner;
 use super::standing::member::replacement::{occupant, with_successor};
-use crate::membership::{Membership, Replacement};
+use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 
 /// A configuration to propose.
@@ -142,13 +142,8 @@ impl Peers {
         }
         self.check_version(core, theirs)?;
         self.check_address(core, theirs, Some(old))?;
-        let mut membership = with_learner(current, theirs);
-        membership.replacing.push(Replacement {
-            new: theirs.identity,
-            old,
-        });
         Ok(Some(Step {
-            membership,
+            membership: with_successor(current, member, theirs),
             subject: theirs.identity,
             checks: ChangeChecks::All,
         }))

@@ -120,6 +120,8 @@ pub(super) enum Look {
     Done,
     /// The request has to wait.
     Waits,
+    /// The request has to wait for a voter. If its time ends, it is refused for this reason.
+    Awaits(String),
     /// The request is impossible, for this reason.
     Refused(String),
     /// The request by public id is impossible.
@@ -240,7 +242,19 @@ impl Peers {
                         core.refusal(ErrorCode::MembershipRefused, &message),
                     );
                 }
-                Look::Waits => forwarded.extend(self.wait_or_forward(core, now, change, out)),
+                Look::Awaits(reason) if now.after(ANSWER_MARGIN) >= change.ticket.deadline => {
+                    let message = format!(
+                        "{reason}, so writes could stop after this change: check the disks and the lag with \
+                         `kvctl status`, then retry; nothing was changed"
+                    );
+                    out.answer(
+                        change.ticket,
+                        core.refusal(ErrorCode::MembershipRefused, &message),
+                    );
+                }
+                Look::Waits | Look::Awaits(_) => {
+                    forwarded.extend(self.wait_or_forward(core, now, change, out))
+                }
             }
         }
         if core.raft.role() == RoleName::Leader && self.may_change(core) {
@@ -438,6 +452,15 @@ impl Peers {
 pub(super) fn refused_or_later(reason: &NotProposed) -> Look {
     let error = match reason {
         NotProposed::Raft(error) => error,
+        NotProposed::UnknownDisk(name) => {
+            return Look::Awaits(format!(
+                "{name} has not reported the state of its disk to the leader"
+            ));
+        }
+        NotProposed::NotStored(names) => {
+            let names = Vec::from_iter(names.iter().map(NodeName::to_string)).join(", ");
+            return Look::Awaits(format!("{names} did not store a new log entry in time"));
+        }
         NotProposed::BadDisk(name) => {
             return Look::Refused(format!(
                 "the disk of {name} hangs or is nearly full, so writes would stop after this change: repair that \

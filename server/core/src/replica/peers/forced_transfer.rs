@@ -22,14 +22,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::{Address, NodeId};
 use raftkv_raft::internal::{any_successor, transfer_to_any};
 use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{self as raft, EntryId, EntryKind, Index, PeerProgress, Proposal, Stamp, Time};
+use raftkv_raft::{self as raft, EntryId, Index, PeerProgress, Time};
 
 use super::Peers;
+use super::probes::{has_stored, propose_probe};
 use super::rooms::{REPORT_HOLDS, Rooms, is_quorum};
 use super::working_quorum::BridgeSearch;
 use crate::replica::shared::core::Core;
@@ -130,10 +130,7 @@ impl Relief {
 
     /// Returns whether `successor` and a quorum have stored an entry, as far as this leader can send it to them.
     fn is_stored(&self, core: &Core, now: Time, successor: raft::NodeId, index: Index) -> bool {
-        let has_it = |node| match node == core.raft.id() {
-            true => core.raft.persisted_index() >= index,
-            false => core.raft.progress(node).and_then(|peer| peer.matched) >= Some(index),
-        };
+        let has_it = |node| has_stored(core, node, index);
         let waits_for_read = |node: raft::NodeId| {
             let waits = |since| self.waits_less(core, now, node, since);
             core.is_alive(now, NodeId(node.0)) && core.waits.reads_since().is_some_and(waits)
@@ -170,13 +167,7 @@ impl Relief {
                 return true;
             }
         }
-        // Without a log time it ends no lease. So it need not wait for promises, which stuck work can hold up (R106).
-        let probe = Proposal {
-            kind: EntryKind::Noop,
-            stamp: Stamp::default(),
-            payload: Bytes::new(),
-        };
-        self.probe = core.raft.propose(now, vec![probe]).ok().map(|probe| (probe, now));
+        self.probe = propose_probe(core, now).map(|probe| (probe, now));
         // A log that takes no entry although the others have all waits for this node's disk. No lease can be renewed.
         self.probe.is_none() && is_stored(self, core, core.raft.last().index)
     }
@@ -194,16 +185,16 @@ pub(super) fn is_unable(core: &Core, now: Time) -> bool {
 }
 
 /// Sends this node's waits to a member.
-fn send_waits(core: &Core, now: Time, to: raft::NodeId, out: &mut Outbox) {
-    let Some(address) = core.address_of(to).filter(|_| core.mode().votes) else {
+pub(super) fn send_waits(core: &Core, now: Time, to: &Address, out: &mut Outbox) {
+    if !core.mode().votes {
         return;
-    };
+    }
     let report = NodeMessage::Waits {
         identity: core.config.introduction.identity,
         is_stuck: is_unable(core, now),
         longest_ms: u32::try_from(core.waits.longest(now).as_millis()).unwrap_or(u32::MAX),
     };
-    out.send(address, report);
+    out.send(to, report);
 }
 
 impl Peers {
@@ -215,8 +206,11 @@ impl Peers {
         self.relief.report_at = now.after(STUCK_INTERVAL);
         let configuration = core.raft.configuration();
         for node in configuration.members() {
-            if node != core.raft.id() && configuration.is_voter(node) {
-                send_waits(core, now, node, out);
+            if node != core.raft.id()
+                && configuration.is_voter(node)
+                && let Some(to) = core.address_of(node)
+            {
+                send_waits(core, now, to, out);
             }
         }
     }
@@ -237,11 +231,16 @@ impl Peers {
         };
         let (node, configuration) = (raft::NodeId(identity), core.raft.configuration());
         self.relief.waits.insert(node, waits);
-        self.relief.waits.retain(|node, _| configuration.is_voter(*node));
+        self.relief.waits.retain(|node, _| configuration.is_member(*node));
+        planted!("waits_of_learners_ignored" => self.relief.waits.retain(|node, _| configuration.is_voter(*node)));
         // A lagging node may not know yet that its leader votes.
         // No reply causes another one, even if two nodes take each other for the leader.
-        if is_stuck && core.raft.leader() == Some(node) && !is_unable(core, now) {
-            send_waits(core, now, node, out);
+        if is_stuck
+            && core.raft.leader() == Some(node)
+            && !is_unable(core, now)
+            && let Some(to) = core.address_of(node)
+        {
+            send_waits(core, now, to, out);
         }
     }
 

@@ -16,6 +16,7 @@
 //! reachability.rs      members that cannot reach this node
 //! rooms.rs             the disk space of the members
 //! proposals.rs         the checks and the log entry of each change
+//! probes.rs            empty entries that test the disks of a quorum
 //! planned_transfer.rs  transfers of leadership on request, and before a stop
 //! preference.rs        transfers of leadership to a preferred member
 //! lags.rs              the lag of learners
@@ -32,6 +33,7 @@ mod lags;
 mod placement;
 mod planned_transfer;
 mod preference;
+mod probes;
 mod proposals;
 mod raising;
 pub(super) mod reachability;
@@ -68,6 +70,7 @@ pub(super) struct Peers {
     pub(super) statements: Statements,
     pub(super) member: Insider,
     changes: Changes,
+    probes: probes::Probes,
     relief: Relief,
     raising: Raising,
     offers: preference::Offers,
@@ -81,6 +84,7 @@ impl Peers {
             statements: Statements::default(),
             member: Insider::new(core, now),
             changes: Changes::new(core.members.latest_as_of(commit).0),
+            probes: probes::Probes::default(),
             relief: Relief::default(),
             raising: Raising::default(),
             offers: preference::Offers::default(),

@@ -59,7 +59,7 @@ impl Peers {
 
     /// Stores that the preference must not undo a transfer to `target`. Returns whether that is done or needless.
     fn suspend_preference(
-        &self,
+        &mut self,
         core: &mut Core,
         now: Time,
         change: &PendingChange,

@@ -1,8 +1,9 @@
 //! Proposes configurations. Each requested or automatic change passes the checks here.
 
 use raftkv_protocol::{ClusterVersion, NodeName};
+use raftkv_raft::internal::check_change;
 use raftkv_raft::simulation::planted;
-use raftkv_raft::{ChangeChecks, ChangeError, ConfigurationChange, Time};
+use raftkv_raft::{ChangeChecks, ChangeError, Configuration, ConfigurationChange, Time};
 
 use super::Peers;
 use crate::membership::{Membership, Roster};
@@ -13,13 +14,32 @@ use crate::replica::shared::core::Core;
 pub(super) enum NotProposed {
     /// Its quorum would need this voter, whose disk hangs or is nearly full (R64).
     BadDisk(NodeName),
+    /// The decision depends on this voter, whose report about its disk is missing (R64).
+    UnknownDisk(NodeName),
+    /// Its quorum has not stored the probe, which these voters lack (R64).
+    NotStored(Vec<NodeName>),
     Raft(ChangeError),
 }
 
 impl Peers {
+    /// Checks that the voters after a change can commit writes (R64).
+    fn check_quorum(&mut self, core: &mut Core, now: Time, next: &Configuration) -> Result<(), NotProposed> {
+        let wanted = next.without_outgoing();
+        if wanted.voters == core.raft.configuration().voters {
+            return Ok(());
+        }
+        if let Some(obstacle) = self.obstacle_of_disks(core, now, &wanted) {
+            return Err(obstacle);
+        }
+        // A change that Raft refuses needs no probe, and gets a better explanation.
+        check_change(&core.raft, now, next).map_err(NotProposed::Raft)?;
+        planted!("voters_changed_without_a_probe" => return Ok(()));
+        self.probes.confirm(core, now, &wanted)
+    }
+
     /// Proposes a configuration with the present roster and cluster version.
     pub(super) fn propose_membership(
-        &self,
+        &mut self,
         core: &mut Core,
         now: Time,
         membership: &Membership,
@@ -31,16 +51,14 @@ impl Peers {
 
     /// Proposes a configuration with a roster, which is adapted to the change of the members.
     pub(super) fn propose_with_roster(
-        &self,
+        &mut self,
         core: &mut Core,
         now: Time,
         (membership, roster, version): (&Membership, &Roster, ClusterVersion),
         checks: ChangeChecks,
     ) -> Result<(), NotProposed> {
-        if checks == ChangeChecks::All
-            && let Some(name) = self.needed_bad_disk(core, now, membership)
-        {
-            return Err(NotProposed::BadDisk(name));
+        if checks == ChangeChecks::All {
+            self.check_quorum(core, now, &membership.configuration())?;
         }
         let mut roster = roster.following(core.members.current(), membership);
         if let Some(now_us) = core

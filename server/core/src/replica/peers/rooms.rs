@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{MembershipMessage, NodeId, RoomReport};
+use raftkv_protocol::{Address, MembershipMessage, NodeId, PeerMessage, RoomReport};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, Configuration, Index, RoleName, Time};
 
 use super::Peers;
-use crate::replica::peers::standing::ALIVE;
+use super::forced_transfer::send_waits;
+use crate::replica::peers::standing::{ALIVE, send};
 use crate::replica::shared::core::Core;
+use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::space::Lack;
 
 /// Time for which a member's report is valid. Reports come at least every two seconds.
@@ -43,6 +45,10 @@ pub(super) struct Rooms(BTreeMap<raft::NodeId, Report>);
 impl Rooms {
     fn report(&self, now: Time, node: raft::NodeId) -> Option<&Report> {
         self.0.get(&node).filter(|report| report.is_valid(now))
+    }
+
+    pub(super) fn has_reported(&self, now: Time, node: raft::NodeId) -> bool {
+        self.report(now, node).is_some()
     }
 
     /// Returns whether this node has reported that its disk is nearly full.
@@ -124,13 +130,17 @@ pub(super) fn is_quorum(configuration: &Configuration, counts: impl Fn(raft::Nod
 }
 
 impl Peers {
-    /// Report about this node's disk.
-    pub(super) fn room_report(&self, core: &Core) -> MembershipMessage {
-        MembershipMessage::Room(RoomReport {
+    /// Reports this node's disk to a member. Stuck work is sent first, so a member that knows the space knows both.
+    pub(super) fn report_disk(core: &Core, now: Time, to: &Address, out: &mut Outbox) {
+        if core.waits.stuck(now).is_some() && !mutant("room_reported_without_stuck_work") {
+            send_waits(core, now, to, out);
+        }
+        let report = MembershipMessage::Room(RoomReport {
             cluster: core.members.current().cluster,
             identity: core.config.introduction.identity,
             is_low: core.space.is_low(),
-        })
+        });
+        send(to, PeerMessage::Membership(report), out);
     }
 
     /// Handles the report of a member.

@@ -1,20 +1,22 @@
 //! Decides whether a quorum can store writes. Raft counts each voter that answers, even if its disk hangs or is full.
 //!
 //! A voter *works* if it answers the leader and has reported neither. A change of the voters must keep a working
-//! quorum (R64). A leader that lacks one looks for a [`Bridge`], and hands over to it (R145).
+//! quorum (R64). A missing report proves nothing, so the change waits for the reports that it depends on. A leader that
+//! lacks a working quorum looks for a [`Bridge`], and hands over to it (R145).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftkv_protocol::{NodeId, NodeName};
+use raftkv_protocol::NodeId;
 use raftkv_raft::internal::any_successor;
-use raftkv_raft::{self as raft, RoleName, Time};
+use raftkv_raft::simulation::planted;
+use raftkv_raft::{self as raft, Configuration, RoleName, Time};
 
 use super::Peers;
 use super::forced_transfer::is_unable;
+use super::proposals::NotProposed;
 use super::rooms::is_quorum;
 use super::standing::{ALIVE, TELL_INTERVAL};
-use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 
 /// Interval between the searches for a bridge.
@@ -62,15 +64,40 @@ impl Peers {
         self.runs(core, now, node) && self.relief.rooms.has_room(core, now, node)
     }
 
-    /// A voter with a bad disk that the quorum would need after a change. Raft checks for silent voters.
-    pub(super) fn needed_bad_disk(&self, core: &Core, now: Time, next: &Membership) -> Option<NodeName> {
-        let (current, wanted) = (core.raft.configuration(), next.configuration().without_outgoing());
-        // If no quorum has room anyway, the way to larger disks takes several changes.
-        let is_full = !is_quorum(current, |node| self.relief.rooms.has_room(core, now, node));
-        let works =
-            |node| self.runs(core, now, node) && (is_full || self.relief.rooms.has_room(core, now, node));
+    /// Returns whether this node knows the state of a member's disk, or cannot learn it: the first release reports none.
+    fn knows_disk(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        planted!("unreported_disk_taken_for_good" => return true);
+        let is_older = |member| self.statements.is_older_release(now, member);
+        node == core.raft.id()
+            || self.relief.rooms.has_reported(now, node)
+            || core.members.current().member(node).is_some_and(is_older)
+    }
+
+    /// The disk that prevents a change of the voters. Raft checks for silent voters.
+    pub(super) fn obstacle_of_disks(
+        &self,
+        core: &Core,
+        now: Time,
+        wanted: &Configuration,
+    ) -> Option<NotProposed> {
+        let current = core.raft.configuration();
         let answers = |node: raft::NodeId| core.is_alive(now, NodeId(node.0));
-        if wanted.voters == current.voters || is_quorum(&wanted, works) || !is_quorum(&wanted, answers) {
+        let is_known = |node| self.knows_disk(core, now, node);
+        if is_quorum(wanted, |node| is_known(node) && self.works(core, now, node))
+            || !is_quorum(wanted, answers)
+        {
+            return None;
+        }
+        let name = |node| Some(core.members.current().member(node)?.name.clone());
+        let mut voters = wanted.voters.union(&current.voters).copied();
+        if let Some(unknown) = voters.find(|node| answers(*node) && !is_known(*node)) {
+            return name(unknown).map(NotProposed::UnknownDisk);
+        }
+        // If no quorum has room anyway, the way to larger disks takes several changes. No further full voter is on it.
+        let is_full = !is_quorum(current, |node| self.relief.rooms.has_room(core, now, node));
+        let is_excused = |node| is_full && current.is_voter(node);
+        let works = |node| self.works(core, now, node) || (is_excused(node) && self.runs(core, now, node));
+        if is_quorum(wanted, works) {
             return None;
         }
         // The way back to a working quorum can take several further voters.
@@ -82,7 +109,7 @@ impl Peers {
             .voters
             .iter()
             .find(|node| answers(**node) && !works(**node))?;
-        Some(next.member(*bad)?.name.clone())
+        name(*bad).map(NotProposed::BadDisk)
     }
 
     pub(super) fn search_bridge(&mut self, core: &Core, now: Time) {

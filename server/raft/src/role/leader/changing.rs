@@ -17,20 +17,7 @@ impl Leader {
         now: Time,
         change: ConfigurationChange,
     ) -> Result<EntryId, ChangeError> {
-        self.check_moment(shared, &change.configuration)?;
-        // The step out of a joint configuration was decided together with the step into it.
-        let is_leave = shared.configuration().outgoing.is_some();
-        match change.checks {
-            ChangeChecks::SameMembers if change.configuration == *shared.configuration() => {}
-            ChangeChecks::SameMembers => return Err(ChangeError::NotASuccessor),
-            ChangeChecks::SafetyAlone => check_step(shared.configuration(), &change.configuration)?,
-            ChangeChecks::All => {
-                check_step(shared.configuration(), &change.configuration)?;
-                if !is_leave {
-                    self.check_prospects(shared, now, &change.configuration)?;
-                }
-            }
-        }
+        self.check_change(shared, now, &change.configuration, change.checks)?;
         let id = EntryId {
             term: shared.term(),
             index: shared.log.last().index.next(),
@@ -44,6 +31,31 @@ impl Leader {
         };
         self.append(shared, now, vec![entry]);
         Ok(id)
+    }
+
+    /// Checks that a configuration may follow the latest one now.
+    pub(crate) fn check_change(
+        &self,
+        shared: &Shared,
+        now: Time,
+        wanted: &Configuration,
+        checks: ChangeChecks,
+    ) -> Result<(), ChangeError> {
+        self.check_moment(shared, wanted)?;
+        // The step out of a joint configuration was decided together with the step into it.
+        let is_leave = shared.configuration().outgoing.is_some();
+        match checks {
+            ChangeChecks::SameMembers if wanted == shared.configuration() => {}
+            ChangeChecks::SameMembers => return Err(ChangeError::NotASuccessor),
+            ChangeChecks::SafetyAlone => check_step(shared.configuration(), wanted)?,
+            ChangeChecks::All => {
+                check_step(shared.configuration(), wanted)?;
+                if !is_leave {
+                    self.check_prospects(shared, now, wanted)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Allows only one change at a time, and none before an entry of this term is committed (R57).

@@ -265,6 +265,9 @@ impl World {
             message = message.without_account();
         }
         if let Some(script) = &mut self.script {
+            if script.loses.is_some_and(|loses| loses(&message)) {
+                return;
+            }
             script.note_message(from, to, &message);
         }
         if let Message::Peer(PeerMessage::Raft(raft)) = &message {

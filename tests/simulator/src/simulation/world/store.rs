@@ -95,11 +95,17 @@ fn is_checked(flushes: u64) -> bool {
 }
 
 impl World {
+    fn measure_space(&mut self, id: ProcessId) {
+        let bytes = self.machines[id.slot].free_bytes;
+        self.handle(id, Input::FreeSpace { bytes, for_merges: 0 });
+    }
+
     /// Starts the continuous activities of a new process.
     pub(super) fn begin_store(&mut self, id: ProcessId) {
         self.check_whole_state(id);
         self.tend_values(id);
         if self.script.is_none() {
+            self.measure_space(id);
             self.arrange_store_step(id, MEASURE_EVERY_US / 10, StoreStep::Measure);
         }
         if self.scenario.plan.store.scan_pause_us > 0 {
@@ -241,8 +247,7 @@ impl World {
             }
 
             StoreStep::Measure => {
-                let bytes = self.machines[id.slot].free_bytes;
-                self.handle(id, Input::FreeSpace { bytes, for_merges: 0 });
+                self.measure_space(id);
                 self.arrange_store_step(id, MEASURE_EVERY_US, StoreStep::Measure);
             }
             StoreStep::Scan(scan) => self.scan_step(id, scan),

@@ -107,6 +107,31 @@ fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_ba
 }
 
 #[test]
+fn a_learner_without_room_stays_a_learner_across_restarts() {
+    let mut cluster = Cluster::start(1);
+    let learner = cluster.prepare_joining(0);
+    cluster
+        .node_mut(learner)
+        .add_flags(&["--disk-reserve-mib", "1048576"]);
+    cluster.start_node(learner);
+    let (kvctl, name) = (cluster.node(0).kvctl(), cluster.node(learner).name().to_owned());
+    wait_for("the addition", Deadline::seconds(PATIENCE_SECONDS), || {
+        let printed = kvctl.run(&["member", "add", &name]);
+        (printed.code == Some(0)).then_some(()).ok_or(printed.stderr)
+    });
+    for restarted in [0, learner, 0] {
+        cluster.node_mut(restarted).kill9();
+        cluster.start_node(restarted);
+        wait_for("the refusal", Deadline::seconds(PATIENCE_SECONDS), || {
+            let printed = kvctl.run(&["member", "promote", &name]);
+            let is_refused = printed.stderr.contains(&format!("the disk of {name}"));
+            is_refused.then_some(()).ok_or(printed.stderr)
+        });
+    }
+    assert_eq!(put(&cluster, 0, "value"), Ok(()));
+}
+
+#[test]
 fn one_follower_without_room_waits_while_the_others_continue() {
     let Some((cluster, disks)) = start(&[2], RESERVE_MIB + 2) else {
         return;

@@ -86,7 +86,7 @@ const _: () = {
     );
 };
 
-fn send(to: &Address, message: PeerMessage, out: &mut Outbox) {
+pub(super) fn send(to: &Address, message: PeerMessage, out: &mut Outbox) {
     let to = to.clone();
     out.push(Output::Send { to, message });
 }

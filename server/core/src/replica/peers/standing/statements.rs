@@ -212,10 +212,18 @@ impl Statements {
 
     /// The account of a member, if it speaks from its address.
     pub(crate) fn account(&self, now: Time, of: &Member) -> Option<&Account> {
-        let said = self
-            .at(now, &of.address)
-            .filter(|said| said.identity == of.identity);
-        said?.account.as_ref()
+        self.of_member(now, of)?.account.as_ref()
+    }
+
+    /// Returns whether a member is known to run a release up to 0.5: it has a log, but gives no account.
+    pub(crate) fn is_older_release(&self, now: Time, member: &Member) -> bool {
+        let said = self.of_member(now, member);
+        said.is_some_and(|said| said.cluster.is_some() && said.account.is_none())
+    }
+
+    fn of_member(&self, now: Time, member: &Member) -> Option<&Said> {
+        let said = self.at(now, &member.address);
+        said.filter(|said| said.identity == member.identity)
     }
 
     /// The last statement from an address, however old.

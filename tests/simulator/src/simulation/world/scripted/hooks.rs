@@ -52,6 +52,8 @@ pub struct Script {
     pub refuses_forwards: bool,
     /// Selects further outputs that stay unanswered.
     pub withholds: Option<fn(&Output) -> bool>,
+    /// Selects the messages that every link loses.
+    pub loses: Option<fn(&Message) -> bool>,
     /// Whether each poll is repeated to check that it has left nothing undone, and messages are kept for a failure.
     pub(crate) is_thorough: bool,
     /// The first members of each log that was created.

@@ -18,11 +18,11 @@
 use std::collections::BTreeSet;
 
 use raftkv_protocol::internal::{Condition, NodeMessage, Residence, StopCause};
-use raftkv_protocol::{Address, MembershipStatus, MembershipStatusReply, PeerMessage, Presence};
+use raftkv_protocol::{Address, MembershipStatus, MembershipStatusReply, Presence};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, Time};
 
-use super::super::{ALIVE, ASK_INTERVAL, TELL_INTERVAL, WARNING, send};
+use super::super::{ALIVE, ASK_INTERVAL, TELL_INTERVAL, WARNING};
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::is_only_voter;
@@ -76,7 +76,6 @@ impl Peers {
         for to in &self.member.unlisted_peers {
             self.announce(core, now, to, out);
         }
-        let room = self.room_report(core);
         let learned = core.presences.learned_addresses.keys();
         others.extend(learned.filter(|other| core.is_new(**other)));
         for other in others.into_iter().filter(|other| *other != ours.identity) {
@@ -84,7 +83,7 @@ impl Peers {
             let to = core.address_of(raft::NodeId(other.0));
             if let Some(to) = to.filter(|to| **to != ours.address) {
                 self.announce(core, now, to, out);
-                send(to, PeerMessage::Membership(room.clone()), out);
+                Peers::report_disk(core, now, to, out);
             }
         }
     }

@@ -1,0 +1,62 @@
+//! Empty entries that test whether nodes can store the log now.
+//!
+//! Reports and heartbeats describe the past. A voter may have ended since, its log may hang, or it may have stopped storing
+//! for lack of space. So a change of the voters enters the log only after its quorum has stored a *probe* (R64).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use raftkv_raft::{self as raft, Configuration, EntryId, EntryKind, Index, Proposal, Stamp, Time};
+
+use super::proposals::NotProposed;
+use super::rooms::is_quorum;
+use crate::replica::shared::core::Core;
+
+/// Appends a probe, unless the log takes no entry now.
+pub(super) fn propose_probe(core: &mut Core, now: Time) -> Option<EntryId> {
+    // Without a log time it ends no lease. So it need not wait for promises, which stuck work can hold up (R106).
+    let probe = Proposal {
+        kind: EntryKind::Noop,
+        stamp: Stamp::default(),
+        payload: Bytes::new(),
+    };
+    core.raft.propose(now, vec![probe]).ok()
+}
+
+/// Returns whether this leader or another member has stored an entry.
+pub(super) fn has_stored(core: &Core, node: raft::NodeId, index: Index) -> bool {
+    match node == core.raft.id() {
+        true => core.raft.persisted_index() >= index,
+        false => core.raft.progress(node).and_then(|peer| peer.matched) >= Some(index),
+    }
+}
+
+/// The probe for each set of voters that a change waits for, and the time of the last attempt.
+#[derive(Debug, Default)]
+pub(super) struct Probes(BTreeMap<BTreeSet<raft::NodeId>, (EntryId, Time)>);
+
+impl Probes {
+    /// Succeeds when a quorum of `wanted` has stored its probe. The first attempt appends that, and a success uses it up.
+    pub(super) fn confirm(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        wanted: &Configuration,
+    ) -> Result<(), NotProposed> {
+        let (term, patience) = (core.raft.term(), core.config.raft.election_timeout);
+        self.0
+            .retain(|_, (probe, at)| probe.term == term && now.since(*at) < patience);
+        let earlier = self.0.remove(&wanted.voters).map(|(probe, _)| probe);
+        let probe = earlier.or_else(|| propose_probe(core, now));
+        let has_it = |node| probe.is_some_and(|probe| has_stored(core, node, probe.index));
+        if is_quorum(wanted, has_it) {
+            return Ok(());
+        }
+        self.0
+            .extend(probe.map(|probe| (wanted.voters.clone(), (probe, now))));
+        let members = core.members.current();
+        let missing = wanted.voters.iter().filter(|node| !has_it(**node));
+        let names = missing.filter_map(|node| Some(members.member(*node)?.name.clone()));
+        Err(NotProposed::NotStored(names.collect()))
+    }
+}
