@@ -209,11 +209,6 @@ fn make_node(settings: ReplicaSettings, storage: &mut Storage, clock: Clock) -> 
         let until = Time::NEVER;
         node.handle(clock.now(), Input::Warning { warning, until });
     }
-    // The first report to the members must not claim room without a measurement (R64). Later ones warn of a failure.
-    if let Ok(bytes) = storage.disk.free_bytes() {
-        let for_merges = storage.store.base.bytes_for_merges();
-        node.handle(clock.now(), Input::FreeSpace { bytes, for_merges });
-    }
     Ok(node)
 }
 

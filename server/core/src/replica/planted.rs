@@ -670,6 +670,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a restarted leader knows the free space of a voter, but not yet that its disk hangs (R64)",
     ),
     (
+        "room_reported_before_the_measurement",
+        "a restarted node reports room before it has measured its disk (R64)",
+    ),
+    (
         "voters_changed_without_a_probe",
         "a change is accepted although its quorum needs a voter that has just stopped storing (R64)",
     ),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftkv_core::internal::Input;
 use raftkv_protocol::internal::{Message, Placement};
 use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RosterChange, RosterError};
 
@@ -244,10 +245,13 @@ fn r64_a_restarted_leader_does_not_promote_a_learner_with_a_full_disk() {
     let mut cluster = one_and_a_joiner();
     nearly_fill_disk(&mut cluster, 1);
     add_and_wait(&mut cluster, 0, 1);
-    // The restarts fall at different times between two reports.
-    for _ in 0..10 {
+    // The report that answers a start can be lost.
+    for loses in [None, Some(is_room_report as fn(&Message) -> bool)] {
+        cluster.loses = loses;
         cluster.start(0);
-        cluster.run_for(Duration::from_millis(4300));
+        cluster.run_for(Duration::from_secs(1));
+        cluster.loses = None;
+        cluster.run_for(Duration::from_secs(5));
         assert_eq!(voters(&cluster), ["node1"]);
         write(&mut cluster, 0, "beside a full learner");
     }
@@ -255,6 +259,24 @@ fn r64_a_restarted_leader_does_not_promote_a_learner_with_a_full_disk() {
     assert!(remark.unwrap().contains("Its disk is nearly full"));
     cluster.measure(1, 1 << 40);
     cluster.run_until("it is promoted", |cluster| voters(cluster).len() == 2);
+}
+
+#[test]
+fn r64_a_restarted_learner_reports_no_room_before_it_has_measured() {
+    let mut cluster = one_and_a_joiner();
+    nearly_fill_disk(&mut cluster, 1);
+    add_and_wait(&mut cluster, 0, 1);
+    cluster.slow_down(1, |input| matches!(input, Input::FreeSpace { .. }), FOR_GOOD);
+    cluster.start(1);
+    cluster.run_for(Duration::from_secs(1));
+    nearly_fill_disk(&mut cluster, 1);
+    cluster.run_for(Duration::from_secs(10));
+    assert_eq!(voters(&cluster), ["node1"]);
+
+    cluster.start(1);
+    cluster.run_until("it is promoted without any measurement", |cluster| {
+        voters(cluster).len() == 2
+    });
 }
 
 #[test]

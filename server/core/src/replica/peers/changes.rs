@@ -242,7 +242,7 @@ impl Peers {
                         core.refusal(ErrorCode::MembershipRefused, &message),
                     );
                 }
-                Look::Awaits(reason) if now.after(ANSWER_MARGIN) >= change.ticket.deadline => {
+                Look::Awaits(reason) if now >= change.ticket.deadline => {
                     let message = format!(
                         "{reason}, so writes could stop after this change: check the disks and the lag with \
                          `kvctl status`, then retry; nothing was changed"
@@ -477,8 +477,7 @@ pub(super) fn refused_or_later(reason: &NotProposed) -> Look {
         ChangeError::NoChange => Look::Done,
         ChangeError::Contradiction { .. } => Look::Refused(error.to_string()),
         ChangeError::NotCaughtUp { .. } => Look::Refused(
-            "the learner has not caught up with the log yet: it will be promoted automatically once it has, \
-             or now with --force"
+            "the learner has not caught up with the log yet: retry once it has, or promote it now with --force"
                 .to_owned(),
         ),
         ChangeError::QuorumNotAlive { voters, alive } => Look::Refused(format!(

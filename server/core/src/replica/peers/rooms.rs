@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_protocol::{Address, MembershipMessage, NodeId, PeerMessage, RoomReport};
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::{mutant, planted};
 use raftkv_raft::{self as raft, Configuration, Index, RoleName, Time};
 
 use super::Peers;
@@ -19,6 +19,9 @@ use crate::replica::shared::space::Lack;
 
 /// Time for which a member's report is valid. Reports come at least every two seconds.
 pub(super) const REPORT_HOLDS: Duration = Duration::from_secs(5);
+
+/// Time after its start for which a node waits for the first measurement of its disk.
+const FIRST_MEASUREMENT_WITHIN: Duration = Duration::from_secs(2);
 
 /// Time without progress after which a member with a nearly full disk gets a snapshot.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
@@ -112,6 +115,12 @@ impl Rooms {
     }
 }
 
+/// Returns whether this node has measured its disk. If that fails or hangs for long, it takes the room for granted.
+pub(super) fn knows_own_room(core: &Core, now: Time) -> bool {
+    planted!("room_reported_before_the_measurement" => return true);
+    core.space.is_measured() || now.since(core.started_at) >= FIRST_MEASUREMENT_WITHIN
+}
+
 /// Returns whether a member answers this leader. Before its first answer in this term, and at a node that does not
 /// lead, any recent message counts.
 fn answers(core: &Core, now: Time, node: raft::NodeId) -> bool {
@@ -132,6 +141,9 @@ pub(super) fn is_quorum(configuration: &Configuration, counts: impl Fn(raft::Nod
 impl Peers {
     /// Reports this node's disk to a member. Stuck work is sent first, so a member that knows the space knows both.
     pub(super) fn report_disk(core: &Core, now: Time, to: &Address, out: &mut Outbox) {
+        if !knows_own_room(core, now) {
+            return;
+        }
         if core.waits.stuck(now).is_some() && !mutant("room_reported_without_stuck_work") {
             send_waits(core, now, to, out);
         }

@@ -15,7 +15,7 @@ use raftkv_raft::{self as raft, Configuration, RoleName, Time};
 use super::Peers;
 use super::forced_transfer::is_unable;
 use super::proposals::NotProposed;
-use super::rooms::is_quorum;
+use super::rooms::{is_quorum, knows_own_room};
 use super::standing::{ALIVE, TELL_INTERVAL};
 use crate::replica::shared::core::Core;
 
@@ -68,9 +68,10 @@ impl Peers {
     fn knows_disk(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
         planted!("unreported_disk_taken_for_good" => return true);
         let is_older = |member| self.statements.is_older_release(now, member);
-        node == core.raft.id()
-            || self.relief.rooms.has_reported(now, node)
-            || core.members.current().member(node).is_some_and(is_older)
+        if node == core.raft.id() {
+            return knows_own_room(core, now);
+        }
+        self.relief.rooms.has_reported(now, node) || core.members.current().member(node).is_some_and(is_older)
     }
 
     /// The disk that prevents a change of the voters. Raft checks for silent voters.
@@ -93,7 +94,7 @@ impl Peers {
         if let Some(unknown) = voters.find(|node| answers(*node) && !is_known(*node)) {
             return name(unknown).map(NotProposed::UnknownDisk);
         }
-        // If no quorum has room anyway, the way to larger disks takes several changes. No further full voter is on it.
+        // If no quorum has room anyway, the way to larger disks takes several changes. None of them adds a full voter.
         let is_full = !is_quorum(current, |node| self.relief.rooms.has_room(core, now, node));
         let is_excused = |node| is_full && current.is_voter(node);
         let works = |node| self.works(core, now, node) || (is_excused(node) && self.runs(core, now, node));

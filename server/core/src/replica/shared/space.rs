@@ -173,6 +173,7 @@ struct Shortage {
 #[derive(Clone, Debug)]
 pub(crate) struct Space {
     room: Room,
+    is_measured: bool,
     free_bytes: u64,
     /// Maximum space that the writes accepted since the last measurement may have used.
     spent_bytes: u64,
@@ -196,6 +197,7 @@ impl Space {
     pub(crate) fn new(reserve_bytes: u64) -> Space {
         Space {
             room: Room::Enough,
+            is_measured: false,
             free_bytes: UNKNOWN,
             spent_bytes: 0,
             shortage: None,
@@ -223,7 +225,7 @@ impl Space {
     /// Stores a measurement. Puts are accepted again only when the free space is clearly above the reserve:
     /// otherwise each new file would change the decision.
     pub(crate) fn measured(&mut self, free_bytes: u64) {
-        self.free_bytes = free_bytes;
+        (self.is_measured, self.free_bytes) = (true, free_bytes);
         (self.spent_bytes, self.appended_bytes) = (0, 0);
         self.deleting_bytes /= 2;
         self.room = match self.room {
@@ -274,6 +276,10 @@ impl Space {
     /// Free space from which a nearly full disk has room again.
     pub(crate) fn enough_bytes(&self) -> u64 {
         self.merge_bytes + self.reserve_bytes + self.reserve_bytes / 4
+    }
+
+    pub(crate) fn is_measured(&self) -> bool {
+        self.is_measured
     }
 
     pub(crate) fn is_low(&self) -> bool {

@@ -475,7 +475,7 @@ impl FlushCycle {
     /// Handles a measurement of the free disk space. While it is too low, there may be no writes that cause a
     /// flush, so history is trimmed without one.
     pub(crate) fn space_measured(&mut self, core: &mut Core, now: Time, free_bytes: u64, out: &mut Outbox) {
-        let was_low = core.space.is_low();
+        let (was_measured, was_low) = (core.space.is_measured(), core.space.is_low());
         core.space.measured(free_bytes);
         core.space.review_shortage(now);
         core.space.admit_flush_if_due(now);
@@ -495,7 +495,7 @@ impl FlushCycle {
             }
             (true, true) | (false, false) => {}
         }
-        if was_low != core.space.is_low() {
+        if !was_measured || was_low != core.space.is_low() {
             // Members need the new state soon, for example to choose the next leader.
             core.presences.tell_now();
         }

@@ -104,9 +104,9 @@ impl World {
     pub(super) fn begin_store(&mut self, id: ProcessId) {
         self.check_whole_state(id);
         self.tend_values(id);
-        if self.script.is_none() {
-            self.measure_space(id);
-            self.arrange_store_step(id, MEASURE_EVERY_US / 10, StoreStep::Measure);
+        match self.script {
+            Some(_) => self.measure_space(id),
+            None => self.arrange_store_step(id, MEASURE_EVERY_US / 10, StoreStep::Measure),
         }
         if self.scenario.plan.store.scan_pause_us > 0 {
             let pause_us = self.scenario.plan.store.scan_pause_us;

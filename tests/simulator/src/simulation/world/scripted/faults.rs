@@ -156,7 +156,7 @@ impl Cluster {
         self.machines[machine].checked = Some(checked);
     }
 
-    /// Reports the free disk space to a node. Only the script measures it.
+    /// Reports the free disk space to a node. After the start, which finds plenty, only the script measures it.
     pub fn measure(&mut self, machine: usize, bytes: u64) {
         self.tell(machine, Input::FreeSpace { bytes, for_merges: 0 });
     }

@@ -312,6 +312,8 @@ impl Peers {
         let has_started = before.and_then(|before| before.incarnation) != Some(presence.incarnation);
         if has_started {
             core.clock.member_updated(now);
+            // It may lead soon, and its changes of the voters wait for this report (R64).
+            Peers::report_disk(core, now, &presence.address, out);
         }
         if has_started && !mutant("start_of_another_member_ignored") {
             core.presences.start_without_leader = Some(now);

@@ -140,7 +140,10 @@ fn obstacle(
     let other = current.replacing.iter().find(runs);
     let other = current.member(raft::NodeId(other?.new.0))?;
     planted!("two_rejoins_at_once" => return None);
-    Some(format!("the replacement of {} has to end first", other.name))
+    Some(format!(
+        "the replacement of {} has to end first; if it does not, run: kvctl member replace {name}",
+        other.name
+    ))
 }
 
 impl Peers {
