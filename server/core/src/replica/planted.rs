@@ -674,6 +674,22 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a restarted node reports room before it has measured its disk (R64)",
     ),
     (
+        "probe_confirmed_by_a_full_disk",
+        "a voter that has just ended and one with a full disk each pass one check of a change (R64)",
+    ),
+    (
+        "stalled_voter_counts_for_puts",
+        "puts fill the disk of a needed voter, because one that cannot catch up reports room (R104)",
+    ),
+    (
+        "new_learners_taken_for_linked",
+        "learners that have just joined become the only voters, although they cannot reach each other (R64)",
+    ),
+    (
+        "outgoing_voters_overlooked",
+        "a switch never ends, because its leader hands over to a node that the outgoing voters cannot elect (R66)",
+    ),
+    (
         "voters_changed_without_a_probe",
         "a change is accepted although its quorum needs a voter that has just stopped storing (R64)",
     ),

@@ -521,6 +521,8 @@ fn who_learns_late_that_a_member_moved_takes_it_for_no_copy() {
         if seed % 2 == 0 {
             cluster.kill(late);
         }
+        // The connections end before the machine has its new address.
+        cluster.run_for(Duration::from_millis(1));
         cluster.reconfigure(moved, settings);
         cluster.start(moved);
         cluster.run_for(Duration::from_secs(3));

@@ -270,6 +270,44 @@ fn a_switch_needs_voters_that_hear_each_other_and_passes_over_one_that_does_not(
 }
 
 #[test]
+fn r64_a_switch_to_new_learners_needs_a_proof_of_their_links() {
+    for are_linked in [false, true] {
+        let mut cluster = three_and((4..=6).map(|number| joiner(number, 1)).collect(), 12);
+        if !are_linked {
+            cluster.set_apart(&[[3, 4], [4, 5], [3, 5]]);
+        }
+        for machine in 3..6 {
+            cluster.start(machine);
+            assert_eq!(code(&cluster.call(0, add_held(name(machine + 1)))), None);
+        }
+        cluster.run_until("all are ready", Cluster::all_ready);
+        let start = cluster.now;
+        let response = switch(&mut cluster, 0, &[3, 4, 5]);
+        match are_linked {
+            true => assert!(response.outcome.is_ok() && cluster.now.since(start) < seconds(1)),
+            false => assert!(refusal(&response).contains("do not hear each other")),
+        }
+        write(&mut cluster, 0, "after");
+    }
+}
+
+#[test]
+fn r66_a_switch_ends_although_the_new_voters_hear_only_the_leader() {
+    let mut cluster = two_sites(13);
+    let leader = cluster.leader().unwrap();
+    let followers = (0..3).filter(|machine| *machine != leader);
+    cluster.set_apart(&Vec::from_iter(
+        followers.flat_map(|old| (3..6).map(move |new| [old, new])),
+    ));
+    cluster.run_for(seconds(12));
+    assert_eq!(code(&switch(&mut cluster, leader, &[3, 4, 5])), None);
+    cluster.run_until("a new voter leads", |cluster| {
+        matches!(cluster.leader(), Some(3..))
+    });
+    write(&mut cluster, 3, "after");
+}
+
+#[test]
 fn the_survivor_is_named_when_the_first_site_is_lost_during_a_switch() {
     let mut cluster = two_sites(11);
     cluster.run_for(seconds(2));

@@ -156,6 +156,17 @@ fn r64_a_change_is_refused_at_once_after_a_needed_voter_has_failed() {
 }
 
 #[test]
+fn r64_a_full_voter_does_not_make_up_for_one_that_has_just_ended() {
+    let (mut cluster, [leader, full, ended, good, _]) = started();
+    nearly_fill_disk(&mut cluster, full);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.kill(ended);
+    let response = cluster.call(leader, remove(name(good + 1)));
+    assert!(refusal(&response).contains(&format!("the disk of {}", name(full + 1))));
+    write(&mut cluster, leader, "after");
+}
+
+#[test]
 fn r64_a_voter_that_has_stopped_storing_does_not_become_needed_when_all_disks_are_full() {
     let (mut cluster, [leader, stopped, other]) = started();
     fill_disk(&mut cluster, stopped);
@@ -248,6 +259,7 @@ fn r64_a_restarted_leader_does_not_promote_a_learner_with_a_full_disk() {
     // The report that answers a start can be lost.
     for loses in [None, Some(is_room_report as fn(&Message) -> bool)] {
         cluster.loses = loses;
+        cluster.run_for(Duration::from_millis(100));
         cluster.start(0);
         cluster.run_for(Duration::from_secs(1));
         cluster.loses = None;
@@ -359,6 +371,23 @@ fn r64_a_quorum_that_needs_a_full_disk_gains_working_voters_one_by_one() {
         assert_eq!(voters(&cluster).len(), machine + 1);
     }
     write(&mut cluster, 0, "after");
+}
+
+#[test]
+fn r104_a_voter_that_does_not_follow_makes_up_for_no_full_disk() {
+    let (mut cluster, [leader, full, stalled]) = started();
+    cluster.stall_disk(stalled);
+    write(&mut cluster, leader, "missed");
+    nearly_fill_disk(&mut cluster, full);
+    cluster.run_for(Duration::from_secs(4));
+    assert_eq!(
+        code(&cluster.call(leader, put("k", "v"))),
+        Some(ErrorCode::NoSpace)
+    );
+    assert_eq!(code(&cluster.call(leader, delete("missed"))), None);
+    cluster.resume_disk(stalled);
+    cluster.run_for(Duration::from_secs(1));
+    write(&mut cluster, leader, "after");
 }
 
 #[test]

@@ -128,7 +128,9 @@ impl Peers {
         let term = Some(core.raft.term());
         let successor = self
             .successor(core, now)
-            .filter(|_| is_demoted && self.changes.handed_over_in != term);
+            .filter(|_| is_demoted && self.changes.handed_over_in != term)
+            // Without such a successor the change ends first, and the new voters then elect alone.
+            .filter(|successor| self.reaches_a_quorum(core, now, *successor));
         let has_begun = successor.is_some_and(|successor| core.raft.transfer(now, successor).is_ok());
         if has_begun {
             mark("leader hands over before it is demoted");

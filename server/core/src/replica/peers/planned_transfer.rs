@@ -119,7 +119,7 @@ impl Peers {
         let fit = |is_wanted: &dyn Fn(raft::NodeId) -> bool| {
             core.raft.best_successor_of(now, |peer| {
                 self.relief.is_fit(now, peer.peer)
-                    && self.reaches_a_majority(core, now, peer.peer, &core.raft.configuration().voters)
+                    && self.reaches_a_quorum(core, now, peer.peer)
                     && is_wanted(peer.peer)
             })
         };

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Configuration, EntryId, EntryKind, Index, Proposal, Stamp, Time};
 
 use super::proposals::NotProposed;
@@ -36,26 +37,29 @@ pub(super) fn has_stored(core: &Core, node: raft::NodeId, index: Index) -> bool 
 pub(super) struct Probes(BTreeMap<BTreeSet<raft::NodeId>, (EntryId, Time)>);
 
 impl Probes {
-    /// Succeeds when a quorum of `wanted` has stored its probe. The first attempt appends that, and a success uses it up.
+    /// Succeeds when a quorum of `wanted` is `dependable` and has stored its probe. The first attempt appends that, and a
+    /// success uses it up.
     pub(super) fn confirm(
         &mut self,
         core: &mut Core,
         now: Time,
         wanted: &Configuration,
+        dependable: &BTreeSet<raft::NodeId>,
     ) -> Result<(), NotProposed> {
         let (term, patience) = (core.raft.term(), core.config.raft.election_timeout);
         self.0
             .retain(|_, (probe, at)| probe.term == term && now.since(*at) < patience);
         let earlier = self.0.remove(&wanted.voters).map(|(probe, _)| probe);
+        planted!("probe_confirmed_by_a_full_disk" => let dependable = &wanted.voters);
         let probe = earlier.or_else(|| propose_probe(core, now));
         let has_it = |node| probe.is_some_and(|probe| has_stored(core, node, probe.index));
-        if is_quorum(wanted, has_it) {
+        if is_quorum(wanted, |node| dependable.contains(&node) && has_it(node)) {
             return Ok(());
         }
         self.0
             .extend(probe.map(|probe| (wanted.voters.clone(), (probe, now))));
         let members = core.members.current();
-        let missing = wanted.voters.iter().filter(|node| !has_it(**node));
+        let missing = dependable.iter().filter(|node| !has_it(**node));
         let names = missing.filter_map(|node| Some(members.member(*node)?.name.clone()));
         Err(NotProposed::NotStored(names.collect()))
     }

@@ -28,13 +28,11 @@ impl Peers {
         if wanted.voters == core.raft.configuration().voters {
             return Ok(());
         }
-        if let Some(obstacle) = self.obstacle_of_disks(core, now, &wanted) {
-            return Err(obstacle);
-        }
+        let dependable = self.dependable_voters(core, now, &wanted)?;
         // A change that Raft refuses needs no probe, and gets a better explanation.
         check_change(&core.raft, now, next).map_err(NotProposed::Raft)?;
         planted!("voters_changed_without_a_probe" => return Ok(()));
-        self.probes.confirm(core, now, &wanted)
+        self.probes.confirm(core, now, &wanted, &dependable)
     }
 
     /// Proposes a configuration with the present roster and cluster version.

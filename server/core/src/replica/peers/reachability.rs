@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_protocol::NodeId;
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Time};
 
 use super::Peers;
+use super::rooms::is_quorum;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::output::Output;
@@ -39,6 +41,13 @@ impl Peers {
     ) -> bool {
         let is_reached = |voter: &&raft::NodeId| !self.are_apart(core, now, node, **voter);
         voters.iter().filter(is_reached).count() > voters.len() / 2
+    }
+
+    /// Returns whether a member could collect the votes of an election, also in a joint configuration.
+    pub(super) fn reaches_a_quorum(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
+        let voters = core.raft.configuration();
+        planted!("outgoing_voters_overlooked" => return self.reaches_a_majority(core, now, node, &voters.voters));
+        is_quorum(voters, |voter| !self.are_apart(core, now, node, voter))
     }
 
     /// Returns whether one of two members is known not to hear the other.

@@ -1,6 +1,6 @@
 //! The disk space of the members, which each of them reports with its announcements (R104).
 //!
-//! A leader accepts puts only while a quorum answers and has room. A member that has stopped storing puts also
+//! A leader accepts puts only while a quorum answers, follows the log and has room. A member that has stopped storing puts also
 //! misses the deletes behind them in the log, so it gets a snapshot instead.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,16 +23,32 @@ pub(super) const REPORT_HOLDS: Duration = Duration::from_secs(5);
 /// Time after its start for which a node waits for the first measurement of its disk.
 const FIRST_MEASUREMENT_WITHIN: Duration = Duration::from_secs(2);
 
-/// Time without progress after which a member with a nearly full disk gets a snapshot.
+/// Time without progress after which a member no longer counts for puts, and gets a snapshot if its disk is nearly full.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+/// A member's last entry and the time since which it has not changed, while the member lags.
+#[derive(Debug, Default)]
+struct Standstill(Option<(Option<Index>, Time)>);
+
+impl Standstill {
+    fn follow(&mut self, now: Time, matched: Option<Index>, lags: bool) {
+        let unchanged = self.0.filter(|(before, _)| *before == matched);
+        self.0 = unchanged.or(Some((matched, now))).filter(|_| lags);
+    }
+
+    fn has_lasted(&self, now: Time) -> bool {
+        self.0.is_some_and(|(_, since)| now.since(since) >= STALLED_AFTER)
+    }
+}
 
 /// The last report of a member.
 #[derive(Debug, Default)]
 struct Report {
     at: Time,
     is_low: bool,
-    /// The member's last entry and the time since which it has not changed, while the leader has flushed more.
-    behind: Option<(Index, Time)>,
+    /// Its standstill before the commit index, and with a nearly full disk before the leader's last flush.
+    before_commit: Standstill,
+    before_flush: Standstill,
 }
 
 impl Report {
@@ -81,7 +97,17 @@ impl Rooms {
         let voters = core.raft.configuration();
         let has_room = |node| self.has_room(core, now, node);
         let answers = |node| answers(core, now, node);
-        if is_quorum(voters, |node| answers(node) && has_room(node)) {
+        // A voter can have room by its report, and yet too little for the snapshot that it needs.
+        let is_stalled = |node| {
+            let report = self
+                .0
+                .get(&node)
+                .filter(|_| !mutant("stalled_voter_counts_for_puts"));
+            report.is_some_and(|report| report.before_commit.has_lasted(now))
+        };
+        if is_quorum(voters, |node| {
+            answers(node) && has_room(node) && !is_stalled(node)
+        }) {
             return None;
         }
         let is_due_to_silence = is_quorum(voters, has_room);
@@ -100,15 +126,17 @@ impl Rooms {
         })
     }
 
-    /// Replaces the log by a snapshot for each member with a nearly full disk that stays before `flushed`.
-    fn send_snapshots(&mut self, core: &mut Core, now: Time, flushed: Index) {
+    /// Notes the members that stand still. One with a nearly full disk that stays before `flushed` gets a snapshot.
+    fn follow_progress(&mut self, core: &mut Core, now: Time, flushed: Index) {
         for (node, report) in &mut self.0 {
             let is_short = report.is_low && report.is_valid(now) && core.is_alive(now, NodeId(node.0));
             let matched = core.raft.progress(*node).and_then(|progress| progress.matched);
-            let matched = matched.filter(|matched| is_short && *matched < flushed);
-            let unchanged = report.behind.filter(|(before, _)| Some(*before) == matched);
-            report.behind = unchanged.or(matched.map(|matched| (matched, now)));
-            if unchanged.is_some_and(|(_, since)| now.since(since) >= STALLED_AFTER) {
+            report
+                .before_commit
+                .follow(now, matched, matched < Some(core.raft.commit()));
+            let lags = is_short && matched.is_some_and(|matched| matched < flushed);
+            report.before_flush.follow(now, matched, lags);
+            if report.before_flush.has_lasted(now) {
                 core.raft.send_snapshot(*node);
             }
         }
@@ -186,11 +214,13 @@ impl Peers {
         let rooms = &mut self.relief.rooms;
         let acts = rooms.has_low_member(now) && core.raft.role() == RoleName::Leader;
         if !acts || mutant("puts_ignore_the_disks_of_followers") {
-            rooms.0.values_mut().for_each(|report| report.behind = None);
+            for report in rooms.0.values_mut() {
+                (report.before_commit, report.before_flush) = Default::default();
+            }
             return core.space.follow_voters(now, None);
         }
+        rooms.follow_progress(core, now, flushed);
         let lack = rooms.lack(core, now);
         core.space.follow_voters(now, lack);
-        rooms.send_snapshots(core, now, flushed);
     }
 }

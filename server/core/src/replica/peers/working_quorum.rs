@@ -74,43 +74,39 @@ impl Peers {
         self.relief.rooms.has_reported(now, node) || core.members.current().member(node).is_some_and(is_older)
     }
 
-    /// The disk that prevents a change of the voters. Raft checks for silent voters.
-    pub(super) fn obstacle_of_disks(
+    /// The voters of `wanted` that count for its quorum, or the disk that prevents the change. Raft checks for silent voters.
+    pub(super) fn dependable_voters(
         &self,
         core: &Core,
         now: Time,
         wanted: &Configuration,
-    ) -> Option<NotProposed> {
+    ) -> Result<BTreeSet<raft::NodeId>, NotProposed> {
         let current = core.raft.configuration();
         let answers = |node: raft::NodeId| core.is_alive(now, NodeId(node.0));
         let is_known = |node| self.knows_disk(core, now, node);
-        if is_quorum(wanted, |node| is_known(node) && self.works(core, now, node))
-            || !is_quorum(wanted, answers)
-        {
-            return None;
-        }
-        let name = |node| Some(core.members.current().member(node)?.name.clone());
-        let mut voters = wanted.voters.union(&current.voters).copied();
-        if let Some(unknown) = voters.find(|node| answers(*node) && !is_known(*node)) {
-            return name(unknown).map(NotProposed::UnknownDisk);
-        }
         // If no quorum has room anyway, the way to larger disks takes several changes. None of them adds a full voter.
         let is_full = !is_quorum(current, |node| self.relief.rooms.has_room(core, now, node));
-        let is_excused = |node| is_full && current.is_voter(node);
-        let works = |node| self.works(core, now, node) || (is_excused(node) && self.runs(core, now, node));
-        if is_quorum(wanted, works) {
-            return None;
+        let is_excused = |node| is_full && current.is_voter(node) && self.runs(core, now, node);
+        let works = |node| is_known(node) && (self.works(core, now, node) || is_excused(node));
+        let working =
+            |voters: &BTreeSet<_>| BTreeSet::from_iter(voters.iter().copied().filter(|node| works(*node)));
+        if is_quorum(wanted, works) || !is_quorum(wanted, answers) {
+            return Ok(working(&wanted.voters));
+        }
+        let first_that_is_not = |voters: &BTreeSet<raft::NodeId>, is_good: &dyn Fn(raft::NodeId) -> bool| {
+            let node = voters.iter().find(|node| answers(**node) && !is_good(**node))?;
+            Some(core.members.current().member(*node)?.name.clone())
+        };
+        if let Some(name) = first_that_is_not(&(&wanted.voters | &current.voters), &is_known) {
+            return Err(NotProposed::UnknownDisk(name));
         }
         // The way back to a working quorum can take several further voters.
-        let working = |voters: &BTreeSet<raft::NodeId>| voters.iter().filter(|node| works(**node)).count();
-        if !is_quorum(current, works) && working(&wanted.voters) > working(&current.voters) {
-            return None;
+        let is_better =
+            !is_quorum(current, works) && working(&wanted.voters).len() > working(&current.voters).len();
+        match first_that_is_not(&wanted.voters, &works) {
+            Some(name) if !is_better => Err(NotProposed::BadDisk(name)),
+            _ => Ok(wanted.voters.clone()),
         }
-        let bad = wanted
-            .voters
-            .iter()
-            .find(|node| answers(**node) && !works(**node))?;
-        name(*bad).map(NotProposed::BadDisk)
     }
 
     pub(super) fn search_bridge(&mut self, core: &Core, now: Time) {

@@ -104,7 +104,7 @@ const VOTERS_RECOVER_FOR: Duration = Duration::from_secs(60);
 pub(crate) struct Lack {
     /// Names of the voters whose disks are nearly full.
     pub(crate) names: String,
-    /// Whether the others would be a quorum if all of them answered.
+    /// Whether the others would be a quorum if all of them answered and followed the log.
     pub(crate) is_due_to_silence: bool,
 }
 
@@ -112,7 +112,7 @@ impl Lack {
     /// Names the voters for whose disks puts are refused, and the cure.
     pub(crate) fn explanation(&self) -> String {
         let start = match self.is_due_to_silence {
-            true => ", or start the voters that do not answer",
+            true => ", or start the voters that do not answer, and repair those that lag",
             false => "",
         };
         format!(

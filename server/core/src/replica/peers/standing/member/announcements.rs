@@ -18,7 +18,7 @@
 use std::collections::BTreeSet;
 
 use raftkv_protocol::internal::{Condition, NodeMessage, Residence, StopCause};
-use raftkv_protocol::{Address, MembershipStatus, MembershipStatusReply, Presence};
+use raftkv_protocol::{Address, MembershipStatus, MembershipStatusReply, NodeId, Presence};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, Time};
 
@@ -58,8 +58,15 @@ impl Peers {
         let ours = &core.config.introduction;
         let members = core.members.current().everyone().map(|member| member.identity);
         let mut others = BTreeSet::from_iter(members.filter(|member| *member != ours.identity));
-        let heard = |other| core.presences.last_heard(other).unwrap_or(core.started_at);
-        let is_missed = |other: &_| now.since(heard(*other)) >= ALIVE;
+        // A switch can make new learners the only voters at once, so their links to each other need a proof.
+        let is_learner = |node: NodeId| !core.raft.configuration().is_voter(raft::NodeId(node.0));
+        let needs_proof = |other| {
+            is_learner(ours.identity) && is_learner(other) && !mutant("new_learners_taken_for_linked")
+        };
+        let is_missed = |other: &NodeId| match core.presences.last_heard(*other) {
+            Some(heard) => now.since(heard) >= ALIVE,
+            None => needs_proof(*other) || now.since(core.started_at) >= ALIVE,
+        };
         self.member.misses = others.iter().copied().filter(is_missed).collect();
         let other_process = match &core.presences.part {
             Part::Asks => core.members.address(core.raft.id()),
@@ -312,8 +319,8 @@ impl Peers {
         let has_started = before.and_then(|before| before.incarnation) != Some(presence.incarnation);
         if has_started {
             core.clock.member_updated(now);
-            // It may lead soon, and its changes of the voters wait for this report (R64).
-            Peers::report_disk(core, now, &presence.address, out);
+            // A change of the voters waits for reports about disks and links (R64).
+            core.presences.tell_now();
         }
         if has_started && !mutant("start_of_another_member_ignored") {
             core.presences.start_without_leader = Some(now);
