@@ -392,8 +392,10 @@ impl Client {
                 Asked::Anyone => whom,
                 Asked::Node(_) => Whom::AnyoneLater,
             };
-            let is_over =
-                patience.is_over(error) || kind == Kind::Write && patience.is_too_late_for_write(took);
+            let is_over = patience.is_over(error)
+                || kind == Kind::Write
+                    && patience.is_too_late_for_write(took)
+                    && !self.finds_ready_node(&endpoint, patience.deadline).await;
             if is_over || self.prepare(whom, &mut patience).await.is_err() {
                 return Err(patience.reason.expect("the attempt just made left one"));
             }

@@ -4,13 +4,19 @@
 //! still reports the members that it knew last, so only the answer of the leader counts here.
 //! Other nodes are asked for the leader.
 
+use std::time::Duration;
+
 use raftkv_protocol::{Answer, ErrorCode, Failure, Member, Request, RoleName, Status};
 use tokio::time::{Instant, sleep_until};
 
 use crate::backoff::Backoff;
 use crate::client::{Asked, Client, RETRY_FIRST, RETRY_LONGEST, unexpected};
+use crate::endpoint::Endpoint;
 use crate::error::{Applied, Error};
 use crate::retry::Kind;
+
+/// Time for which a write that is short of time waits for the status of each further node.
+const QUICK_STATUS: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Returns the members of the cluster, as its leader knows them. A client whose endpoints are all URLs gets
@@ -52,6 +58,29 @@ impl Client {
                 sleep_until(next).await;
             }
         }
+    }
+
+    /// Reports whether another node than `leaderless` is ready, and prepares the next attempt for it. A node without
+    /// a leader may only be cut off from the others.
+    pub(crate) async fn finds_ready_node(&self, leaderless: &Endpoint, deadline: Instant) -> bool {
+        let mut others = self.endpoints(|endpoints| endpoints.all());
+        others.retain(|other| other.address() != leaderless.address());
+        for other in others {
+            let limit = deadline.min(Instant::now() + QUICK_STATUS);
+            let answer = other
+                .call(Request::Status, limit)
+                .await
+                .map(|response| response.outcome);
+            let now = Instant::now();
+            match answer {
+                Ok(Ok(Answer::Status(status))) if status.ready => {
+                    self.endpoints(|endpoints| endpoints.learn(&status, now));
+                    return true;
+                }
+                _ => self.endpoints(|endpoints| endpoints.knows_no_leader(other.address(), now)),
+            }
+        }
+        false
     }
 }
 

@@ -176,3 +176,16 @@ fn follower_that_returns_does_not_depose_the_leader() {
     let status = cluster.node(leader).http().status().expect("a status");
     assert_eq!((status.role.as_str(), status.term), ("leader", term));
 }
+
+#[test]
+fn kvctl_writes_although_its_first_endpoint_is_cut_off() {
+    let cluster = Cluster::start_with_proxies(3);
+    cluster.network().isolate(0);
+    wait_for("a leader beside node 0", Deadline::seconds(GENEROUS), || {
+        let is_other = cluster.leader()? != 0 && cluster.node(0).ready().is_err();
+        is_other.then_some(()).ok_or("node 0 still takes part".to_owned())
+    });
+    assert_eq!(cluster.set(1, "k", "1").status, 200);
+    let printed = cluster.kvctl().run(&["set", "k", "2"]);
+    assert_eq!(printed.code, Some(0), "{printed:?}");
+}
