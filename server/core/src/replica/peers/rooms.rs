@@ -99,11 +99,8 @@ impl Rooms {
         let answers = |node| answers(core, now, node);
         // A voter can have room by its report, and yet too little for the snapshot that it needs.
         let is_stalled = |node| {
-            let report = self
-                .0
-                .get(&node)
-                .filter(|_| !mutant("stalled_voter_counts_for_puts"));
-            report.is_some_and(|report| report.before_commit.has_lasted(now))
+            let has_lasted = |report: &Report| report.before_commit.has_lasted(now);
+            self.0.get(&node).is_some_and(has_lasted) && !mutant("stalled_voter_counts_for_puts")
         };
         if is_quorum(voters, |node| {
             answers(node) && has_room(node) && !is_stalled(node)
