@@ -273,14 +273,17 @@ fn renewals_continue_after_a_failed_transfer() {
 
 #[test]
 fn a_change_of_members_follows_the_promises() {
-    let (mut cluster, leader, id) = nodes_with_lease(5, 10_000);
-    cluster.run_for(6 * SECOND);
-    assert!(is_renewed_at_once(&mut cluster, leader, id));
-    let (name, force) = (name(cluster.follower() + 1), Force::No);
-    let removal = Request::Member(MemberCommand::Remove { name, force });
-    cluster.call(leader, removal).outcome.unwrap();
-    cluster.kill(leader);
-    assert!(remaining_ms(&mut cluster, id) > 9_900, "the renewal is lost");
+    // A forced change waits for no probe, so it finds the promise still in memory.
+    for force in [Force::No, Force::Yes] {
+        let (mut cluster, leader, id) = nodes_with_lease(5, 10_000);
+        cluster.run_for(6 * SECOND);
+        assert!(is_renewed_at_once(&mut cluster, leader, id));
+        let name = name(cluster.follower() + 1);
+        let removal = Request::Member(MemberCommand::Remove { name, force });
+        cluster.call(leader, removal).outcome.unwrap();
+        cluster.kill(leader);
+        assert!(remaining_ms(&mut cluster, id) > 9_900, "the renewal is lost");
+    }
 }
 
 #[test]

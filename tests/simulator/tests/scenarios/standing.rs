@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
+use raftkv_protocol::internal::{Message, NodeMessage, Occasion, Pieces, WantedRows};
 use raftkv_protocol::{Consistency, ErrorCode, NodeId, Revision};
 
 use super::cluster::{Cluster, address, code, config, found, get, name, put};
@@ -294,8 +294,16 @@ fn start_with_clocks(cluster: &mut Cluster, machines: &[usize]) {
 /// Starts a node with lost writes beside the cluster of `other`, which has written `new0`.
 #[track_caller]
 fn assert_stops_at_its_return(cluster: &mut Cluster, machine: usize, other: usize) {
+    // The announcements of the others would stop it before any consensus message does.
+    cluster.loses = Some(|message| {
+        let Message::Node(NodeMessage::Statement(statement)) = message else {
+            return false;
+        };
+        matches!(&statement.occasion, Occasion::Announces(presence) if presence.name != name(1))
+    });
     start_with_clocks(cluster, &[machine]);
     let read = cluster.call(machine, get("new0", Consistency::Linearizable));
+    cluster.loses = None;
     assert!(read.outcome.is_err(), "{read:?}");
     cluster.run_for(Duration::from_secs(3));
     let problem = problem(cluster, machine);
