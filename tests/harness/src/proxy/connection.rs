@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -40,7 +41,12 @@ pub(super) async fn carry(mut inbound: TcpStream, destination: Destination, rule
     if let (Ok(peer), Ok(own), [22, 3, ..]) = (inbound.peer_addr(), inbound.local_addr(), &first[..]) {
         // On a busy machine the search takes longer than a node waits for its handshake.
         let (process, now) = (Arc::clone(&process), std::time::Instant::now());
-        tokio::task::spawn_blocking(move || process.set(owner_of((peer.port(), own.port()), now)));
+        let searches = Arc::clone(&rules.borrow().searches);
+        searches.fetch_add(1, Ordering::SeqCst);
+        tokio::task::spawn_blocking(move || {
+            process.get_or_init(|| owner_of((peer.port(), own.port()), now));
+            searches.fetch_sub(1, Ordering::SeqCst);
+        });
     }
     let way = Way {
         speaker,

@@ -22,6 +22,7 @@ mod speaker;
 
 use std::io;
 use std::net::{Ipv4Addr, TcpListener as StdListener};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -86,6 +87,13 @@ impl Network {
     /// Names the process of a node. A connection with TLS shows its sender in no other way.
     pub(crate) fn introduce_process(&self, process: u32, node: usize) {
         self.change(|rules| rules.processes.extend([(process, node)]));
+    }
+
+    /// Returns whether the senders of all connections with TLS have been searched. Until then, some ignore their links.
+    #[must_use]
+    pub fn knows_senders(&self) -> bool {
+        let mut rules = self.rules.iter();
+        rules.all(|rules| rules.borrow().searches.load(Ordering::SeqCst) == 0)
     }
 
     /// Cuts one direction.

@@ -1,6 +1,8 @@
 //! State of each link.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use raftkv_protocol::NodeId;
@@ -47,6 +49,8 @@ impl Direction {
 pub(super) struct Rules {
     nodes: BTreeMap<NodeId, usize>,
     pub(super) processes: BTreeMap<u32, usize>,
+    /// Number of connections with TLS whose process is still being searched.
+    pub(super) searches: Arc<AtomicUsize>,
     links: BTreeMap<Direction, Link>,
     /// Further delay of all connections in each direction, also of those whose sender is unknown.
     pub(super) distance: Duration,

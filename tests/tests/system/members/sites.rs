@@ -185,13 +185,23 @@ fn the_second_site_shows_its_lag_and_each_recovery_begins_above_the_one_before()
         sites.lag(4).filter(|lag| *lag < 1.0).ok_or("none")
     });
     let leader = sites.cluster.wait_for_leader(deadline());
-    // The proxies find the senders of connections with TLS in the background.
-    wait_for("the delay of the proxies", deadline(), || {
-        let start = Instant::now();
-        assert_eq!(sites.cluster.set(leader, "near", "v").status, 200);
-        assert_eq!(sites.cluster.get(3, "near").status, 200);
-        (start.elapsed() > 2 * ONE_WAY).then_some(()).ok_or("none")
+    // The first read opens the connections that the measured one uses.
+    assert_eq!(sites.cluster.get(3, "near").status, 404);
+    wait_for("the senders of the connections", deadline(), || {
+        sites
+            .cluster
+            .network()
+            .knows_senders()
+            .then_some(())
+            .ok_or("some are unknown")
     });
+    let start = Instant::now();
+    assert_eq!(sites.cluster.set(leader, "near", "v").status, 200);
+    assert_eq!(sites.cluster.get(3, "near").status, 200);
+    assert!(
+        start.elapsed() > 2 * ONE_WAY,
+        "the proxies delay connections with TLS"
+    );
     sites.cluster.network().separate(&[4, 5]);
     assert_eq!(sites.cluster.set(leader, "last", "v").status, 200);
     let cut = Instant::now();
