@@ -291,22 +291,32 @@ fn start_with_clocks(cluster: &mut Cluster, machines: &[usize]) {
     }
 }
 
-/// Starts a node with lost writes beside the cluster of `other`, which has written `new0`.
+/// The kind of message that first tells a returning node of the other history.
+#[derive(Clone, Copy, PartialEq)]
+enum FirstNotice {
+    Announcement,
+    Consensus,
+}
+
+const FIRST_NOTICES: [FirstNotice; 2] = [FirstNotice::Announcement, FirstNotice::Consensus];
+
+/// Starts the first node, which has lost writes, beside the cluster of `other`, which has written `new0`.
 #[track_caller]
-fn assert_stops_at_its_return(cluster: &mut Cluster, machine: usize, other: usize) {
-    // The announcements of the others would stop it before any consensus message does.
-    cluster.loses = Some(|message| {
-        let Message::Node(NodeMessage::Statement(statement)) = message else {
-            return false;
-        };
-        matches!(&statement.occasion, Occasion::Announces(presence) if presence.name != name(1))
-    });
-    start_with_clocks(cluster, &[machine]);
-    let read = cluster.call(machine, get("new0", Consistency::Linearizable));
+fn assert_stops_at_its_return(cluster: &mut Cluster, other: usize, notice: FirstNotice) {
+    if notice == FirstNotice::Consensus {
+        cluster.loses = Some(|message| {
+            let Message::Node(NodeMessage::Statement(statement)) = message else {
+                return false;
+            };
+            matches!(&statement.occasion, Occasion::Announces(presence) if presence.name != name(1))
+        });
+    }
+    start_with_clocks(cluster, &[0]);
+    let read = cluster.call(0, get("new0", Consistency::Linearizable));
     cluster.loses = None;
     assert!(read.outcome.is_err(), "{read:?}");
     cluster.run_for(Duration::from_secs(3));
-    let problem = problem(cluster, machine);
+    let problem = problem(cluster, 0);
     assert!(problem.contains("may have their only copy"), "{problem}");
     assert_eq!(
         cluster.node(other).warnings(cluster.now)[0].kind,
@@ -342,59 +352,65 @@ fn with_older_majority(restarts: usize, start: fn(&mut Cluster, &[usize])) -> Cl
 #[test]
 fn r109_older_copies_use_no_term_of_the_lost_writes() {
     for (restarts, new_writes) in [(1, 1), (1, 40), (3, 1)] {
-        let mut cluster = with_older_majority(restarts, start_with_clocks);
-        (0..new_writes).for_each(|number| write(&mut cluster, 1, &format!("new{number}")));
-        assert_stops_at_its_return(&mut cluster, 0, 1);
+        for notice in FIRST_NOTICES {
+            let mut cluster = with_older_majority(restarts, start_with_clocks);
+            (0..new_writes).for_each(|number| write(&mut cluster, 1, &format!("new{number}")));
+            assert_stops_at_its_return(&mut cluster, 1, notice);
+        }
     }
 }
 
 #[test]
 fn r109_no_snapshot_replaces_the_lost_writes() {
-    let mut cluster = Cluster::new((1..=5).map(tiny).collect(), 4);
-    start_with_clocks(&mut cluster, &[0, 1, 2]);
-    wait_for(&mut cluster, 0..3);
-    write(&mut cluster, 0, "common");
-    cluster.run_for(WHILE);
-    (1..3).for_each(|machine| cluster.copy_directory(machine, machine + 2));
-    write(&mut cluster, 0, "lost");
-    cluster.run_for(Duration::from_secs(2));
-    (0..3).for_each(|machine| cluster.kill(machine));
-    (1..3).for_each(|machine| cluster.copy_directory(machine + 2, machine));
-    // The second leader's log and term begin after all entries of the first node.
-    for _ in 0..2 {
-        (1..3).for_each(|machine| cluster.kill(machine));
-        start_with_clocks(&mut cluster, &[1, 2]);
-        wait_for(&mut cluster, [1, 2]);
-        write_many(&mut cluster, &[1, 2], 100);
-    }
-    write(&mut cluster, 1, "new0");
-    for _ in 0..2 {
-        assert_stops_at_its_return(&mut cluster, 0, 1);
-        assert_eq!(installs(&cluster, 0), 0);
+    for notice in FIRST_NOTICES {
+        let mut cluster = Cluster::new((1..=5).map(tiny).collect(), 4);
+        start_with_clocks(&mut cluster, &[0, 1, 2]);
+        wait_for(&mut cluster, 0..3);
+        write(&mut cluster, 0, "common");
+        cluster.run_for(WHILE);
+        (1..3).for_each(|machine| cluster.copy_directory(machine, machine + 2));
+        write(&mut cluster, 0, "lost");
+        cluster.run_for(Duration::from_secs(2));
+        (0..3).for_each(|machine| cluster.kill(machine));
+        (1..3).for_each(|machine| cluster.copy_directory(machine + 2, machine));
+        // The second leader's log and term begin after all entries of the first node.
+        for _ in 0..2 {
+            (1..3).for_each(|machine| cluster.kill(machine));
+            start_with_clocks(&mut cluster, &[1, 2]);
+            wait_for(&mut cluster, [1, 2]);
+            write_many(&mut cluster, &[1, 2], 100);
+        }
+        write(&mut cluster, 1, "new0");
+        for _ in 0..2 {
+            assert_stops_at_its_return(&mut cluster, 1, notice);
+            assert_eq!(installs(&cluster, 0), 0);
+        }
     }
 }
 
 #[test]
 fn r109_a_node_that_an_older_copy_elects_uses_no_term_of_the_lost_writes() {
-    let mut cluster = site(3, 1, 4);
-    (0..3).for_each(|machine| set_clock(&mut cluster, machine));
-    cluster.copy_directory(1, 3);
-    write(&mut cluster, 0, "common");
-    cluster.run_for(WHILE);
-    cluster.isolate(2);
-    (0..2).for_each(|machine| cluster.kill(machine));
-    start_with_clocks(&mut cluster, &[0, 1]);
-    wait_for(&mut cluster, 0..2);
-    (0..5).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
-    cluster.run_for(Duration::from_secs(2));
-    (0..2).for_each(|machine| cluster.kill(machine));
-    cluster.copy_directory(3, 1);
-    cluster.rejoin(2);
-    start_with_clocks(&mut cluster, &[1]);
-    wait_for(&mut cluster, 1..3);
-    assert_eq!(cluster.leader(), Some(2));
-    write(&mut cluster, 2, "new0");
-    assert_stops_at_its_return(&mut cluster, 0, 2);
+    for notice in FIRST_NOTICES {
+        let mut cluster = site(3, 1, 4);
+        (0..3).for_each(|machine| set_clock(&mut cluster, machine));
+        cluster.copy_directory(1, 3);
+        write(&mut cluster, 0, "common");
+        cluster.run_for(WHILE);
+        cluster.isolate(2);
+        (0..2).for_each(|machine| cluster.kill(machine));
+        start_with_clocks(&mut cluster, &[0, 1]);
+        wait_for(&mut cluster, 0..2);
+        (0..5).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
+        cluster.run_for(Duration::from_secs(2));
+        (0..2).for_each(|machine| cluster.kill(machine));
+        cluster.copy_directory(3, 1);
+        cluster.rejoin(2);
+        start_with_clocks(&mut cluster, &[1]);
+        wait_for(&mut cluster, 1..3);
+        assert_eq!(cluster.leader(), Some(2));
+        write(&mut cluster, 2, "new0");
+        assert_stops_at_its_return(&mut cluster, 2, notice);
+    }
 }
 
 #[test]
