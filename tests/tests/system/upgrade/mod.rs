@@ -47,8 +47,10 @@ fn released_cluster_version() -> ClusterVersion {
         ClusterVersion::V2
     } else if version.ends_with(b" 0.4.0\n") {
         ClusterVersion::V3
-    } else {
+    } else if version.ends_with(b" 0.5.0\n") {
         ClusterVersion::V4
+    } else {
+        ClusterVersion::V5
     }
 }
 
