@@ -86,6 +86,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | crate::internal::STATEMENTS
     | crate::internal::HOLDINGS
     | crate::internal::PIECES
+    | crate::internal::FENCING
     | crate::internal::OWNED_COSTS
     | FAIR_SHARES;
 

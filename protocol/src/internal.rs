@@ -20,7 +20,7 @@ pub use pieces::{Flush, FoundRows, PIECES, Pieces, WantedRows};
 pub use placement::{Placement, Sites};
 pub use reason::Reason;
 pub use statement::{
-    Account, Condition, Decisions, Occasion, Release, Residence, STATEMENTS, Statement, StopCause,
+    Account, Condition, Decisions, FENCING, FenceCause, Occasion, Residence, STATEMENTS, Statement,
 };
 
 /// Name of the role that permits backups and archiving. It is stored like any other role.

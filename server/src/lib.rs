@@ -25,7 +25,8 @@ mod transport;
 mod workers;
 
 pub use commands::{
-    DescribeError, EtcdError, run_command, run_describe, run_etcd, run_restore, run_salvage, run_salvage_with,
+    DescribeError, EtcdError, run_command, run_describe, run_etcd, run_recover_with, run_restore,
+    run_restore_with, run_resume, run_salvage,
 };
 pub use error::ServerError;
 pub use logging::{

@@ -6,7 +6,8 @@ use std::process::ExitCode;
 use raftkv_server::config::{Command, Invocation};
 use raftkv_server::{
     DescribeError, EtcdError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
-    name_log_lines, run_command, run_describe, run_etcd, run_invocation, run_restore, run_salvage_with,
+    name_log_lines, run_command, run_describe, run_etcd, run_invocation, run_recover_with, run_restore_with,
+    run_resume,
 };
 use tikv_jemallocator::Jemalloc;
 
@@ -61,12 +62,18 @@ fn start(invocation: &Invocation) -> Result<(), EtcdError> {
     if let Some(command) = &flags.command {
         command.check().map_err(ServerError::from)?;
         return Ok(match command {
-            Command::Recover(recover) if invocation.salvage => {
-                run_salvage_with(recover, &invocation.other_directories)
+            Command::Recover(recover) => {
+                let salvage = invocation.salvage.then_some(&invocation.other_directories[..]);
+                run_recover_with(recover, salvage, invocation.succession)
             }
-            Command::Restore(restore) => run_restore(restore, &invocation.key_files),
-            _ => run_command(command, flags),
+            Command::Restore(restore) => {
+                run_restore_with(restore, &invocation.key_files, invocation.succession)
+            }
+            Command::Dev(_) => run_command(command, flags),
         }?);
+    }
+    if let Some(directory) = &invocation.resume {
+        return Ok(run_resume(directory)?);
     }
     let config = invocation.config().map_err(ServerError::from)?;
     name_log_lines(&config.name);

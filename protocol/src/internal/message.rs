@@ -5,7 +5,7 @@
 //! NodeMessage    group 0, byte 4, the message as its type derives it
 //! ```
 
-use super::{STATEMENTS, Statement};
+use super::{FENCING, STATEMENTS, Statement};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
@@ -122,6 +122,15 @@ pub enum NodeMessage {
         /// Time for which it has been able to lead without a break, in milliseconds.
         able_ms: u64,
     },
+    /// Answer to the announcement of a node whose cluster the sender's cluster supersedes.
+    Superseded {
+        /// The incarnation in that announcement.
+        incarnation: u64,
+        /// The cluster of the sender.
+        successor: ClusterId,
+        /// The address of the sender.
+        address: Address,
+    },
 }
 
 /// One round of renewals.
@@ -167,6 +176,7 @@ impl Message {
                 }
             }
             Message::Node(NodeMessage::Outdated { .. }) if features & STATEMENTS == 0 => {}
+            Message::Node(NodeMessage::Superseded { .. }) if features & FENCING == 0 => {}
             Message::Node(message) if features & NODE_MESSAGES == 0 => {
                 if let Some(released) = message.to_released() {
                     encode_known(&released);

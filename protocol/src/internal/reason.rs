@@ -25,6 +25,8 @@ pub enum Reason {
     Backlog,
     /// A valid snapshot does not fit on the disk of its receiver.
     NoRoom,
+    /// The node is fenced: it keeps its files, and neither votes nor serves until an operator acts.
+    Fenced,
 }
 
 impl Reason {
@@ -47,6 +49,7 @@ impl Reason {
             Reason::VersionTooLow => "this call needs cluster version",
             Reason::Backlog => "it has a backlog",
             Reason::NoRoom => "it does not fit on the disk",
+            Reason::Fenced => "this node is fenced",
         }
     }
 

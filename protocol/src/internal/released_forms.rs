@@ -30,6 +30,7 @@ impl NodeMessage {
             | NodeMessage::LogTime { .. }
             | NodeMessage::Outdated { .. }
             | NodeMessage::Offer { .. }
+            | NodeMessage::Superseded { .. }
             | NodeMessage::AskPieces(_)
             | NodeMessage::Pieces(_) => None,
             NodeMessage::Statement(statement) => match statement.occasion.into() {

@@ -14,6 +14,9 @@ use crate::{
 /// [`Placement`](super::Placement).
 pub const STATEMENTS: u64 = 1 << 29;
 
+/// Feature bit: the listener understands [`NodeMessage::Superseded`].
+pub const FENCING: u64 = 1 << 26;
+
 /// A message of a node that has files, with its account of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
@@ -39,6 +42,8 @@ pub enum Occasion {
 }
 
 /// The records that a node has, and what it does with them.
+///
+/// The encoding is positional, so the fields that only release 0.6 reads keep their places. Later releases leave them empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// The cluster of its files.
@@ -51,46 +56,36 @@ pub struct Account {
     pub residence: Option<Residence>,
     /// If it leads: term and index of its first entry as the leader.
     pub term_start: Option<(u64, u64)>,
-    /// Whether its cluster is known to have accepted a write since a recovery or a restore.
+    /// Whether its cluster supersedes another one, and has begun. Only release 0.6 reads it, and fences itself for it.
     pub has_written: bool,
-    /// If it was recovered or restored: the revision at that time.
+    /// Only for release 0.6.
     pub first_revision: Option<Revision>,
-    /// The cluster to which it gives way, and the address of a node, as long as it hears that cluster.
+    /// Only for release 0.6.
     pub rival: Option<(ClusterId, Address)>,
-    /// Whether a majority of that cluster lists it.
+    /// Only for release 0.6.
     pub is_claimed: bool,
     /// The members that it does not hear.
     pub misses: Vec<NodeId>,
     /// Whether it votes and knows a leader, so that it speaks for a majority.
     pub has_leader: bool,
-    /// Whether it leads, or has run long enough to hear of a later configuration, and was not removed.
+    /// Only for release 0.6.
     pub has_listened: bool,
     /// The records in its last configuration.
     pub decisions: Decisions,
     /// The addresses at which its cluster has or had a member.
     pub addresses: BTreeSet<Address>,
-    /// Its last stop, if an operator has ended that.
-    pub released: Option<Release>,
+    /// Only for release 0.6.
+    pub released: Option<(ClusterId, u64)>,
 }
 
-/// A stop that an operator has ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Release {
-    /// The cluster to which the node had given way.
-    pub rival: ClusterId,
-    /// The time of the stop, in microseconds since 1970.
-    pub stopped_us: u64,
-}
-
-/// The decisions of operators that matter when two clusters meet. The times are in microseconds since 1970. This is also a
-/// stored format: it ends a configuration entry.
+/// What a cluster records about other clusters. This is also a stored format: it ends a configuration entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions {
-    /// The time at which the cluster got each address, by a move or a new member. The founders have none.
+    /// Only for release 0.6.
     pub places: BTreeMap<Address, u64>,
-    /// The clusters against which an operator has kept this one, with the time of that record.
+    /// Only for release 0.6.
     pub dismissed: BTreeMap<ClusterId, u64>,
-    /// The clusters from which it was recovered or restored, the latest first.
+    /// The clusters that it supersedes, the latest first.
     pub ancestors: Vec<ClusterId>,
 }
 
@@ -113,14 +108,14 @@ pub enum Condition {
     /// It cannot use its files, and asks for its place under a new identity.
     Damaged,
     /// It waits for an operator.
-    Stopped(StopCause),
+    Fenced(FenceCause),
 }
 
 /// The reason why a node stays out of consensus, also after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StopCause {
-    /// Its cluster has given way to another.
-    GaveWay,
+pub enum FenceCause {
+    /// A recovery or a restore has superseded its cluster. Release 0.6 gives this cause after any conflict of two clusters.
+    Superseded,
     /// Its member has moved to another address.
     Outdated,
     /// It has committed entries that its leader lacks.
@@ -153,10 +148,16 @@ impl Account {
     /// The account of a node that cannot use its files, and so knows only their cluster and their last readable entry.
     #[must_use]
     pub fn of_damaged_files(cluster: ClusterId, last: (u64, u64)) -> Account {
+        Account::new(cluster, last, Condition::Damaged)
+    }
+
+    /// An account whose other fields are empty.
+    #[must_use]
+    pub fn new(cluster: ClusterId, last: (u64, u64), condition: Condition) -> Account {
         Account {
             cluster,
             last,
-            condition: Condition::Damaged,
+            condition,
             residence: None,
             term_start: None,
             has_written: false,

@@ -182,7 +182,7 @@ fn pieces_keep_their_bytes_and_go_only_to_a_node_with_their_feature() {
 #[test]
 fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     use raftkv_protocol::internal::{
-        Account, Condition, Decisions, Occasion, Release, Residence, STATEMENTS, Statement, StopCause,
+        Account, Condition, Decisions, FenceCause, Occasion, Residence, STATEMENTS, Statement,
     };
     let presence = raftkv_protocol::Presence {
         cluster: ClusterId(5),
@@ -196,7 +196,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
     let account = Account {
         cluster: ClusterId(5),
         last: (2, 3),
-        condition: Condition::Stopped(StopCause::Outdated),
+        condition: Condition::Fenced(FenceCause::Outdated),
         residence: Some(Residence {
             entry: (2, 1),
             address: "b".into(),
@@ -215,10 +215,7 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
             ancestors: vec![ClusterId(3)],
         },
         addresses: ["d".into()].into(),
-        released: Some(Release {
-            rival: ClusterId(6),
-            stopped_us: 9,
-        }),
+        released: Some((ClusterId(6), 9)),
     };
     let occasion = Occasion::Announces(presence);
     let mut statement = Box::new(Statement {
@@ -245,4 +242,19 @@ fn a_statement_keeps_its_bytes_and_reaches_an_older_node_without_its_account() {
         Message::decode(sent(&message, KNOWN_FEATURES & !STATEMENTS)),
         Ok(occasion.into())
     );
+}
+
+#[test]
+fn the_answer_of_a_superseding_cluster_keeps_its_bytes_and_reaches_no_older_node() {
+    let message = NodeMessage::Superseded {
+        incarnation: 9,
+        successor: ClusterId(5),
+        address: "a".into(),
+    };
+    let encoded = sent(&message, KNOWN_FEATURES);
+    assert_eq!(encoded[2..], *b"\x10\x09\x05\x01a");
+    assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
+    let mut nothing = bytes::BytesMut::new();
+    Message::Node(message).encode(&mut nothing, KNOWN_FEATURES & !raftkv_protocol::internal::FENCING);
+    assert!(nothing.is_empty());
 }

@@ -35,6 +35,7 @@ fn released_clients_look_for_these_beginnings() {
     let backlog = Reason::backlog(3);
     assert!(backlog.starts_with("it has a backlog: "), "{backlog}");
     assert_eq!(BACKLOG, "it has a backlog");
+    assert_eq!(Reason::Fenced.text(), "this node is fenced");
     assert!(Reason::Backlog.is_stated_by(&backlog) && !Reason::Backlog.is_stated_by(DAMAGED));
 }
 

@@ -32,7 +32,7 @@ use thiserror::Error;
 use crate::data_directory::identity::{self, IdentityError};
 use crate::disk::Disk;
 use crate::log::{self, Log, LogConfig, LogError, LogOwner, LogReader};
-use crate::membership::{Membership, Tombstone, UnreadableMembership, cluster_version_in};
+use crate::membership::{Membership, Roster, Tombstone, UnreadableMembership, cluster_version_in};
 use crate::replica::{Origin, Restored};
 use crate::store::base::Base;
 use crate::store::history::History;
@@ -95,6 +95,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "mend_ends_with_lacking_values",
         "a node serves again before it has all lost values (R124)",
+    ),
+    (
+        "test_restore_supersedes",
+        "a test restore at the address of a member fences the cluster of its backup (R110)",
     ),
     (
         "recovery_counts_from_one_again",
@@ -172,7 +176,6 @@ impl BegunAnew {
             cluster: self.membership.cluster,
             last: self.base.index.next(),
             backup,
-            revision: Some(self.revision),
         }
     }
 }
@@ -294,7 +297,7 @@ fn flush_now<B: Base, D: Disk>(
 }
 
 /// Gives a directory whose LSM store contains everything a new identity and a new log, and adapts the LSM
-/// store to them. It can be repeated after a crash.
+/// store to them. It can be repeated after a crash. The new cluster fences no node of the old one.
 ///
 /// # Errors
 /// When the LSM store belongs to no member, or the disk fails.
@@ -304,7 +307,28 @@ pub fn begin_anew<B: Base, D: Disk>(
     name: &NodeName,
     successor: Successor,
 ) -> Result<BegunAnew, RecoveryError> {
-    begin_anew_at((disk, log), (base, history), name, (successor, Moment::default()))
+    begin_anew_at((disk, log), (base, history), name, (successor, Moment::default())).map(|new| new.begun)
+}
+
+/// What an operator has decided about the cluster whose data a new one continues (R110). Unstable.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Succession {
+    /// The old cluster may live on, as during a test restore.
+    #[default]
+    Independent,
+    /// The old cluster is dead, and the new one fences its nodes if they return.
+    Superseding,
+}
+
+/// Result of [`begin_anew_at`]. Unstable.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct NewCluster {
+    /// Its member and its first revision.
+    pub begun: BegunAnew,
+    /// The cluster that it supersedes. Data of etcd names none, and cluster version 1 cannot record one.
+    pub superseded: Option<ClusterId>,
 }
 
 /// The occasion on which a new cluster begins. Unstable.
@@ -315,16 +339,18 @@ pub struct Moment {
     pub now_us: Option<u64>,
     /// Whether the data is that of a node, and not of a backup.
     pub is_recovery: bool,
+    /// Whether the new cluster fences the old one.
+    pub succession: Succession,
 }
 
-/// Like [`begin_anew`], with the time. Unstable.
+/// Like [`begin_anew`], with the time and the decision of the operator. Unstable.
 #[doc(hidden)]
 pub fn begin_anew_at<B: Base, D: Disk>(
     (disk, log): (&D, LogConfig),
     (base, history): (&B, &History<D>),
     name: &NodeName,
     (successor, moment): (Successor, Moment),
-) -> Result<BegunAnew, RecoveryError> {
+) -> Result<NewCluster, RecoveryError> {
     let mut flush_metadata = flush_metadata_in(&base.view()?)?.ok_or(RecoveryError::Nothing)?;
     let latest = flush_metadata
         .configurations
@@ -344,13 +370,18 @@ pub fn begin_anew_at<B: Base, D: Disk>(
             history,
             gap.unwrap_or(leap_into(successor.cluster)),
         )?;
-        let roster = roster.for_successor(latest.cluster, &membership, moment.now_us);
+        planted!("test_restore_supersedes" => let moment = Moment { succession: Succession::Superseding, ..moment });
+        let roster = match moment.succession {
+            Succession::Independent => Roster::default(),
+            Succession::Superseding => roster.for_successor(latest.cluster),
+        };
         let payload = match version {
             ClusterVersion::V1 => membership.encode(),
             later => membership.encode_with(&roster, later),
         };
         (membership, payload)
     };
+    let (_, roster) = Membership::decode_with_roster(&payload)?;
     log::discard(disk)?;
     identity::replace(disk, name, membership.members[0].identity)?;
     let starts_after = flush_metadata.applied;
@@ -368,12 +399,14 @@ pub fn begin_anew_at<B: Base, D: Disk>(
         ..flush_metadata
     };
     rewrite_flush_metadata(base, &flush_metadata)?;
-    Ok(BegunAnew {
+    let begun = BegunAnew {
         membership,
         revision,
         base: starts_after,
         names_from,
-    })
+    };
+    let superseded = roster.superseded().first().copied();
+    Ok(NewCluster { begun, superseded })
 }
 
 /// Creates the gap. History is written first, because the LSM store then refers to its new memtable.

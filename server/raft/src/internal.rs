@@ -1,7 +1,7 @@
 //! Items that only the crates of raftkv need. **They are unstable:** any release can change or remove them.
 
 use crate::role::Role;
-use crate::{ChangeChecks, ChangeError, Configuration, NodeId, PeerProgress, Raft, Time};
+use crate::{ChangeChecks, ChangeError, Configuration, NodeId, PeerProgress, Raft, StepDown, Time};
 
 /// The best successor that is `able`, for a leader that cannot work. If no voter that stays qualifies, it is an outgoing
 /// one, because the change may need that work to complete (R66).
@@ -33,5 +33,12 @@ pub fn check_change(raft: &Raft, now: Time, wanted: &Configuration) -> Result<()
         Role::Follower(_) | Role::PreCandidate(_) | Role::Candidate(_) => Err(ChangeError::NotLeader {
             leader: raft.leader(),
         }),
+    }
+}
+
+/// Ends the leadership of a node that the caller takes out of consensus. Does nothing in another role.
+pub fn step_down(raft: &mut Raft, now: Time) {
+    if matches!(raft.role, Role::Leader(_)) {
+        raft.follow(now, raft.term(), None, StepDown::NotAVoter);
     }
 }

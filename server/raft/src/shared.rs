@@ -1,6 +1,6 @@
 //! State that a node has in every role.
 
-mod halt;
+mod histories;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 
@@ -59,8 +59,8 @@ pub(crate) struct Shared {
     pub(crate) least_campaign_term: Term,
     /// Whether a leader has shown that this node has lost acknowledged entries (R99).
     pub(crate) is_behind: bool,
-    /// Whether it halts like that because a leader lacks a committed entry, or has a rival in its term.
-    pub(crate) has_other_history: bool,
+    /// The leader of this term that this node ignores, because it has another history (R19).
+    pub(crate) rejected_leader: Option<NodeId>,
     /// Time of the last message of a leader, for status.
     pub(crate) leader_contact: Option<Time>,
     next_read_id: u64,
@@ -110,7 +110,7 @@ impl Shared {
             is_starting: true,
             least_campaign_term: Term(0),
             is_behind: false,
-            has_other_history: false,
+            rejected_leader: None,
             leader_contact: None,
             next_read_id,
             promised_until: Time(0),
@@ -155,6 +155,7 @@ impl Shared {
         assert!(term > self.term, "the term rises: {term} after {}", self.term);
         self.term = term;
         self.vote = None;
+        self.rejected_leader = None;
         self.outbox.forget_held();
         self.hard_state_changes();
     }

@@ -154,17 +154,18 @@ impl Raft {
                     .send(offer.from, answer_to_former_leader(offer.session));
                 return SnapshotVerdict::Refused;
             }
-            Ordering::Equal => self.recognise_leader(now, offer.from),
+            Ordering::Equal => {
+                if !self.recognise_leader(now, offer.from) {
+                    return SnapshotVerdict::Refused;
+                }
+            }
             Ordering::Greater => self.follow(now, offer.term, Some(offer.from), StepDown::HigherTerm),
-        }
-        if self.leave_if_halted(now) {
-            return SnapshotVerdict::Refused;
         }
         let Role::Follower(follower) = &mut self.role else {
             unreachable!("a node that recognises a leader follows it")
         };
         let verdict = follower.snapshot_part(&mut self.shared, now, offer);
-        self.leave_if_halted(now);
+        self.leave_unusable_leader(now);
         verdict
     }
 

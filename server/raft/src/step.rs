@@ -28,7 +28,8 @@ impl Raft {
     /// Handles a message.
     ///
     /// A message can prove that some node has lost durable data: it conflicts with a committed entry, or shows a second
-    /// leader in one term (R19). This node then ignores all messages, and never campaigns. No message causes a panic.
+    /// leader in one term (R19). This node then ignores that leader for the rest of the term, and otherwise continues as
+    /// usual. No message causes a panic.
     pub fn step(&mut self, now: Time, envelope: Envelope) {
         if envelope.to != self.shared.id || envelope.from == self.shared.id || envelope.term > MAX_TERM {
             mark("message for another node or garbage dropped");
@@ -37,16 +38,17 @@ impl Raft {
         if !self.shared.is_behind && self.admits(now, &envelope) {
             let next = self.dispatch(now, envelope.from, envelope.message);
             self.enter(now, next);
-            self.leave_if_halted(now);
+            self.leave_unusable_leader(now);
         }
     }
 
-    /// Drops the acknowledgement and the reads that wait, if the node has just halted. Returns whether it has.
-    pub(crate) fn leave_if_halted(&mut self, now: Time) -> bool {
-        if self.shared.is_behind {
+    /// Stops following a leader that this node has just rejected, or behind which it has fallen by a loss of entries. That
+    /// drops the acknowledgement and the reads that wait.
+    pub(crate) fn leave_unusable_leader(&mut self, now: Time) {
+        let is_rejected = self.leader().is_some() && self.leader() == self.shared.rejected_leader;
+        if self.shared.is_behind || is_rejected {
             self.follow(now, self.shared.term(), None, StepDown::HigherTerm);
         }
-        self.shared.is_behind
     }
 
     /// Returns whether a leader has shown that this node has lost entries that it had acknowledged (R99). The node
@@ -54,15 +56,15 @@ impl Raft {
     #[doc(hidden)]
     #[must_use]
     pub fn is_behind(&self) -> bool {
-        self.shared.is_behind && !self.shared.has_other_history
+        self.shared.is_behind
     }
 
-    /// Returns whether the node has halted because a leader lacks one of its committed entries, or a term has two
-    /// leaders (R19). It may have the only copy of acknowledged writes, so the caller must keep its files.
+    /// The leader of the present term that this node ignores, because it lacks a committed entry of this node, or is the
+    /// second leader of the term (R19). Raft cannot tell which of the two nodes has lost data; the caller decides that.
     #[doc(hidden)]
     #[must_use]
-    pub fn has_other_history(&self) -> bool {
-        self.shared.has_other_history
+    pub fn rejected_leader(&self) -> Option<NodeId> {
+        self.shared.rejected_leader
     }
 
     /// Lets campaigns leave out the terms below `term`. A node that starts from an older copy has forgotten its later
@@ -86,24 +88,30 @@ impl Raft {
     /// Compares the committed entries with the [`Raft::term_start`] of another node. A snapshot would replace them
     /// without showing a conflict.
     #[doc(hidden)]
-    pub fn check_term_start(&mut self, now: Time, theirs: crate::EntryId) {
-        // Only a leader that is not older than the own term must have all that this node knows to be committed.
-        if !self.shared.is_behind
-            && theirs.term >= self.shared.term()
-            && self.shared.halt_if_contradicted(theirs)
-        {
-            self.leave_if_halted(now);
+    pub fn check_term_start(&mut self, now: Time, leader: NodeId, theirs: crate::EntryId) {
+        // Only a leader that is not older than the own term must have all that this node knows to be committed. A deposed
+        // leader lacks such entries every day.
+        let is_present = (self.shared.term()..=MAX_TERM).contains(&theirs.term);
+        if is_present && !self.shared.is_behind && self.shared.is_contradicted_by(theirs) {
+            if theirs.term > self.shared.term() {
+                self.follow(now, theirs.term, None, StepDown::HigherTerm);
+            }
+            self.reject_leader(now, leader);
         }
     }
 
-    /// Halts the node, because the caller has found that the state in this snapshot does not continue its own (R109).
-    /// The last entry of a snapshot cannot show that. An offer that would not be installed has no effect.
+    /// Rejects the sender of this snapshot, because the caller has found that its state does not continue the own one
+    /// (R109). The last entry of a snapshot cannot show that. An offer that would not be installed has no effect.
     #[doc(hidden)]
     pub fn refuse_other_history(&mut self, now: Time, offer: crate::SnapshotOffer) {
         if self.snapshot_part(now, offer) == crate::SnapshotVerdict::Accepted {
-            self.shared.halt();
-            self.leave_if_halted(now);
+            self.reject_leader(now, offer.from);
         }
+    }
+
+    fn reject_leader(&mut self, now: Time, leader: NodeId) {
+        self.shared.rejected_leader = Some(leader);
+        self.leave_unusable_leader(now);
     }
 
     /// Compares the terms, and follows a higher one. Returns whether the message has to be handled further.
@@ -259,8 +267,9 @@ impl Raft {
     /// Campaigns at once, because the leader of this term transfers leadership. Does nothing if this node is
     /// not a voter in its own latest configuration (R66).
     fn handed_over(&mut self, now: Time, from: NodeId) -> Next {
-        self.recognise_leader(now, from);
-        if self.shared.configuration().is_voter(self.shared.id) {
+        if !self.recognise_leader(now, from) {
+            Next::Stay
+        } else if self.shared.configuration().is_voter(self.shared.id) {
             Next::Campaign(Campaign::Transfer)
         } else {
             mark("hand-over to a node that does not vote ignored");
@@ -269,10 +278,10 @@ impl Raft {
     }
 
     fn dispatch_from_leader(&mut self, now: Time, from: NodeId, message: Message) {
-        if !matches!(message, Message::ReadIndexReply { .. }) {
-            self.recognise_leader(now, from);
+        if !matches!(message, Message::ReadIndexReply { .. }) && !self.recognise_leader(now, from) {
+            return;
         }
-        let (Role::Follower(follower), false) = (&mut self.role, self.shared.is_behind) else {
+        let Role::Follower(follower) = &mut self.role else {
             return;
         };
         match message {
@@ -310,15 +319,22 @@ impl Raft {
     }
 
     /// Notes the leader of this term: only the leader sends appends and heartbeats, so any candidate of the
-    /// same term has lost.
-    pub(crate) fn recognise_leader(&mut self, now: Time, from: NodeId) {
+    /// same term has lost. Returns `false` if this node ignores that leader (R19).
+    pub(crate) fn recognise_leader(&mut self, now: Time, from: NodeId) -> bool {
+        if self.leader().is_some_and(|known| known != from) {
+            self.shared.rejected_leader = Some(from);
+        }
+        if self.shared.rejected_leader == Some(from) {
+            return false;
+        }
         match &mut self.role {
             Role::Follower(follower) => follower.learn_leader(&mut self.shared, from),
             Role::PreCandidate(_) | Role::Candidate(_) => {
                 self.follow(now, self.shared.term(), Some(from), StepDown::HigherTerm);
             }
-            Role::Leader(_) => self.shared.halt(),
+            Role::Leader(_) => unreachable!("a leader gets no message of its own"),
         }
+        true
     }
 
     fn dispatch_to_leader(&mut self, now: Time, from: NodeId, message: Message) {

@@ -8,6 +8,7 @@
 //! etcd_member.rs       the name and the address of that node
 //! recover.rs           `server recover`: a new cluster from the data directory of one node
 //! restore.rs           `server restore`: a new cluster from a backup
+//! resume.rs            `server resume`: lets a fenced node try again, defined in `config/invocation.rs`
 //! ```
 
 mod describe;
@@ -19,14 +20,17 @@ mod etcd_import;
 mod etcd_member;
 pub(crate) mod recover;
 mod restore;
+mod resume;
 
 pub use describe::{DescribeError, run_describe};
 pub use etcd::{EtcdError, run_etcd};
-pub use recover::{run_salvage, run_salvage_with};
-pub use restore::run_restore;
+pub use recover::{run_recover_with, run_salvage};
+pub use restore::{run_restore, run_restore_with};
+pub use resume::run_resume;
 
 use crate::config::{Command, Flags};
 use crate::error::ServerError;
+use crate::recovery::Succession;
 
 /// Runs `server dev`, `server recover` or `server restore`.
 ///
@@ -35,7 +39,7 @@ use crate::error::ServerError;
 pub fn run_command(command: &Command, flags: &Flags) -> Result<(), ServerError> {
     match command {
         Command::Dev(dev) => dev::run_dev(dev, &flags.log),
-        Command::Recover(recover) => recover::run_recover(recover),
+        Command::Recover(recover) => run_recover_with(recover, None, Succession::Superseding),
         Command::Restore(restore) => run_restore(restore, &[]),
     }
 }

@@ -23,7 +23,7 @@ use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision, SigningKey};
 
 use crate::config::RecoverFlags;
 use crate::data_directory::identity::IdentityError;
-use crate::data_directory::{identity, origin};
+use crate::data_directory::{fence, identity, origin};
 use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
 use crate::life::Purpose;
@@ -31,7 +31,7 @@ use crate::life::recovery_mark::{self, RecoveryMark, Stage};
 use crate::log::{LogConfig, is_segment};
 use crate::logging::tell;
 use crate::membership::Membership;
-use crate::recovery::{self, BegunAnew, Moment, RecoveryError, StateFiles, Successor};
+use crate::recovery::{self, Moment, NewCluster, RecoveryError, StateFiles, Succession, Successor};
 use crate::startup::storage::{self, Storage};
 use crate::startup::{StorageSettings, damage, etcd_data};
 use crate::store::MemtableNumber;
@@ -47,6 +47,7 @@ pub(super) struct Report {
     membership: Membership,
     pub(super) revision: Revision,
     replayed: u64,
+    superseded: Option<ClusterId>,
     /// Lines about the losses of a salvage.
     losses: Vec<String>,
 }
@@ -59,35 +60,46 @@ enum OnDamage<'a> {
     Salvage(&'a [PathBuf]),
 }
 
-/// Runs the recovery and prints the result.
-///
-/// # Errors
-/// When a server uses the directory, when it belongs to no member, or when the disk fails.
-pub(super) fn run_recover(flags: &RecoverFlags) -> Result<(), ServerError> {
-    print(&recover(&flags.data_dir, LogConfig::default())?);
-    Ok(())
-}
-
 /// Runs `server recover --salvage`, which gives up what is damaged, and prints the result.
 ///
 /// # Errors
 /// When a server uses the directory, when it belongs to no member, or when the disk fails.
 pub fn run_salvage(flags: &RecoverFlags) -> Result<(), ServerError> {
-    run_salvage_with(flags, &[])
+    run_recover_with(flags, Some(&[]), Succession::Superseding)
 }
 
-/// Like [`run_salvage`], with the intact data in the directories of other nodes. Unstable.
+/// Runs the recovery and prints the result. A `salvage` also uses the intact data in the directories of these other nodes.
+/// Unstable.
 #[doc(hidden)]
-pub fn run_salvage_with(flags: &RecoverFlags, others: &[PathBuf]) -> Result<(), ServerError> {
-    print(&recover_with(
-        &flags.data_dir,
-        LogConfig::default(),
-        OnDamage::Salvage(others),
-    )?);
+pub fn run_recover_with(
+    flags: &RecoverFlags,
+    salvage: Option<&[PathBuf]>,
+    succession: Succession,
+) -> Result<(), ServerError> {
+    let on_damage = salvage.map_or(OnDamage::Refuse, OnDamage::Salvage);
+    let report = recover_with(&flags.data_dir, LogConfig::default(), on_damage, succession)?;
+    print(&report, succession);
     Ok(())
 }
 
-fn print(report: &Report) {
+/// Says which kind of cluster a recovery or a restore has made. `asked` is the kind that its flags name.
+pub(super) fn print_kind(superseded: Option<ClusterId>, asked: Succession) {
+    match (superseded, asked) {
+        (Some(old), _) => tell(format_args!(
+            "It is a superseding cluster: it fences the nodes of cluster {old} that reach it at the address of one of their \
+             members. It does not begin while a leader of that cluster calls it."
+        )),
+        (None, Succession::Independent) => tell(format_args!(
+            "It is an independent cluster, as for a test: it fences no node of the old cluster, so both can serve side by side."
+        )),
+        (None, Succession::Superseding) => tell(format_args!(
+            "It is an independent cluster, because data of etcd or of cluster version 1 cannot supersede a cluster. It fences \
+             no old node, so keep the old machines off."
+        )),
+    }
+}
+
+fn print(report: &Report, succession: Succession) {
     let Report { name, membership, .. } = report;
     tell(format_args!(
         "{name} is now the only member of the new cluster {}, history epoch {}.",
@@ -98,18 +110,25 @@ fn print(report: &Report) {
          were applied.",
         report.revision, report.replayed
     ));
-    tell(format_args!(
-        "Recover no other node. Move the data directories of the others away and keep them, because one may have later \
-         writes. Start all nodes with the same --peers. \
-         They form one cluster when all of them run; without --peers this node serves alone at once."
-    ));
+    print_kind(report.superseded, succession);
+    match succession {
+        Succession::Superseding => tell(format_args!(
+            "Recover no other node. Move the data directories of the others away and keep them, because one may have later \
+             writes. Start all nodes with the same --peers. \
+             They form one cluster when all of them run; without --peers this node serves alone."
+        )),
+        Succession::Independent => tell(format_args!(
+            "Start it at an address that no client of the old cluster uses, without --peers and --join."
+        )),
+    }
     for line in &report.losses {
         tell(format_args!("{line}"));
     }
 }
 
+/// Makes an independent cluster of an intact directory, as etcd's `--force-new-cluster` does.
 pub(super) fn recover(directory: &Path, log: LogConfig) -> Result<Report, ServerError> {
-    recover_with(directory, log, OnDamage::Refuse)
+    recover_with(directory, log, OnDamage::Refuse, Succession::Independent)
 }
 
 fn nothing_in(directory: &Path) -> ServerError {
@@ -118,7 +137,12 @@ fn nothing_in(directory: &Path) -> ServerError {
     }
 }
 
-fn recover_with(directory: &Path, log: LogConfig, on_damage: OnDamage<'_>) -> Result<Report, ServerError> {
+fn recover_with(
+    directory: &Path,
+    log: LogConfig,
+    on_damage: OnDamage<'_>,
+    succession: Succession,
+) -> Result<Report, ServerError> {
     // Opening would create a missing directory.
     if !directory.is_dir() {
         return Err(nothing_in(directory));
@@ -131,7 +155,7 @@ fn recover_with(directory: &Path, log: LogConfig, on_damage: OnDamage<'_>) -> Re
         let directory = directory.to_owned();
         return Err(ServerError::RestoreUnfinished { directory });
     }
-    let steps = |mark| run_steps((directory, &disk), log, mark, on_damage);
+    let steps = |mark| run_steps((directory, &disk), log, mark, on_damage, succession);
     let others = match on_damage {
         OnDamage::Salvage(others) => others,
         OnDamage::Refuse => &[],
@@ -171,6 +195,7 @@ fn run_steps(
     log: LogConfig,
     mark: Option<RecoveryMark>,
     on_damage: OnDamage<'_>,
+    succession: Succession,
 ) -> Result<Report, ServerError> {
     let nothing = || nothing_in(directory);
     let has_log = || {
@@ -211,15 +236,16 @@ fn run_steps(
         mark.stage = Stage::Base;
         recovery_mark::write(disk, mark)?;
     }
-    let begun = begin_anew(&config, disk, &name, mark)?;
+    let NewCluster { begun, superseded } = begin_anew(&config, disk, &name, mark, succession)?;
     origin::store(disk, begun.origin(None))?;
-    crate::data_directory::stop::remove(disk)?;
+    fence::remove(disk)?;
     recovery_mark::remove(disk)?;
     Ok(Report {
         name,
         membership: begun.membership,
         revision: begun.revision,
         replayed,
+        superseded,
         losses: salvage::summary(directory, mark),
     })
 }
@@ -260,21 +286,31 @@ fn begin_anew(
     disk: &RealDisk,
     name: &NodeName,
     mark: RecoveryMark,
-) -> Result<BegunAnew, ServerError> {
+    succession: Succession,
+) -> Result<NewCluster, ServerError> {
     let files = storage::open_current_store(config, disk)?;
     let successor = Successor {
         cluster: mark.cluster,
         identity: mark.identity,
     };
     let state = (&files.base, &files.history);
-    begin_cluster((config, disk), state, name, (successor, this_moment(true)))
+    begin_cluster(
+        (config, disk),
+        state,
+        name,
+        (successor, this_moment(true, succession)),
+    )
 }
 
 /// The present time, for a recovery or a restore.
-pub(super) fn this_moment(is_recovery: bool) -> Moment {
+pub(super) fn this_moment(is_recovery: bool, succession: Succession) -> Moment {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok();
     let now_us = now.and_then(|now| now.as_micros().try_into().ok());
-    Moment { now_us, is_recovery }
+    Moment {
+        now_us,
+        is_recovery,
+        succession,
+    }
 }
 
 /// Makes a state that of a new cluster. Every restore, import and recovery ends with this step.
@@ -283,7 +319,7 @@ pub(super) fn begin_cluster(
     (base, history): (&LsmBase, &History<RealDisk>),
     name: &NodeName,
     successor: (Successor, Moment),
-) -> Result<BegunAnew, ServerError> {
+) -> Result<NewCluster, ServerError> {
     // A login token names its password by an auth revision, which the new cluster can give to another password. And
     // the readers of a backup may know its key.
     let mut key = [0; 32];

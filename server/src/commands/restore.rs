@@ -18,7 +18,7 @@ use raftkv_protocol::{ClusterId, Member, NodeId};
 
 use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
-use super::recover::{begin_cluster, random, this_moment};
+use super::recover::{begin_cluster, print_kind, random, this_moment};
 use crate::config::{Config, HostPort, RestoreFlags};
 use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
@@ -27,23 +27,35 @@ use crate::life::recovery_mark::{self, RecoveryMark, Stage};
 use crate::life::{self, base_directory};
 use crate::logging::tell;
 use crate::membership::Roster;
-use crate::recovery::{BegunAnew, Successor};
+use crate::recovery::{BegunAnew, NewCluster, Succession, Successor};
 use crate::startup::{StorageSettings, etcd_data, storage};
 use crate::store::base::LsmBase;
 use crate::store::history::History;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
 use crate::store::{StoreNumber, make_current};
 
-/// Runs `server restore` and prints the result. `key_files` have the secret keys for an encrypted file.
+/// Runs `server restore` and prints the result. `key_files` have the secret keys for an encrypted file. The new
+/// cluster fences no node of the old one.
 ///
 /// # Errors
 /// When the file is not a complete backup, when the directory is not empty, or when the disk fails.
 pub fn run_restore(flags: &RestoreFlags, key_files: &[PathBuf]) -> Result<(), ServerError> {
+    run_restore_with(flags, key_files, Succession::Independent)
+}
+
+/// Like [`run_restore`], with the decision about the old cluster. Unstable.
+#[doc(hidden)]
+pub fn run_restore_with(
+    flags: &RestoreFlags,
+    key_files: &[PathBuf],
+    succession: Succession,
+) -> Result<(), ServerError> {
     let directory = match &flags.data_dir {
         Some(directory) => directory.clone(),
         None => Config::default_data_dir(&flags.id),
     };
-    let (begun, is_of_etcd) = restore((&flags.file, key_files), &flags.id, &directory)?;
+    let (NewCluster { begun, superseded }, is_of_etcd) =
+        restore((&flags.file, key_files), &flags.id, &directory, succession)?;
     let BegunAnew {
         membership, revision, ..
     } = &begun;
@@ -58,10 +70,16 @@ pub fn run_restore(flags: &RestoreFlags, key_files: &[PathBuf]) -> Result<(), Se
         "{} is now the only member of the new cluster {}, history epoch {}, at revision {revision}, {which}.",
         flags.id, membership.cluster, membership.epoch
     ));
+    print_kind(superseded, succession);
+    if succession == Succession::Independent && !is_of_etcd {
+        tell(format_args!(
+            "If it is to replace a cluster whose nodes could return, restore into an empty directory again, with --supersede."
+        ));
+    }
     tell(format_args!(
-        "Stop all nodes of the old cluster. Restore the same file on each other node, or leave its data directory \
-         empty. Then start all nodes with their usual --peers, this one with --id {} --data-dir {}. They form one \
-         cluster when all of them run; without --peers this node serves alone at once.",
+        "Restore the same file on each other node, or leave its data directory \
+         empty. Then start all nodes of the new cluster with the same --peers, this one with --id {} --data-dir {}. They form one \
+         cluster when all of them run; without --peers this node serves alone.",
         flags.id,
         directory.display()
     ));
@@ -79,7 +97,8 @@ fn restore(
     (file, key_files): (&Path, &[PathBuf]),
     id: &str,
     directory: &Path,
-) -> Result<(BegunAnew, bool), ServerError> {
+    succession: Succession,
+) -> Result<(NewCluster, bool), ServerError> {
     let unreadable = |source| ServerError::Backup {
         file: file.to_owned(),
         source,
@@ -89,7 +108,8 @@ fn restore(
     if raftkv_etcd_data::is_database(input.fill_buf().map_err(unreadable)?) {
         let (database, hash) = input::seekable(input).map_err(unreadable)?;
         let source = Source::open(file, database)?;
-        let begun = create(&config, |new| {
+        // No cluster of raftkv precedes the data of etcd.
+        let begun = create(&config, Succession::Independent, |new| {
             Ok((source.load(new, (new.member(), &Roster::default()))?, Some(hash)))
         })?;
         return Ok((begun, true));
@@ -99,7 +119,7 @@ fn restore(
         BackupError::Store(source) => source.into(),
     };
     if input.fill_buf().map_err(unreadable)?.starts_with(STATE_MAGIC) {
-        let begun = create(&config, |new| {
+        let begun = create(&config, succession, |new| {
             let state = StateReader::open(&mut input).map_err(unreadable)?;
             // The file names no members. This one is removed like those of a backup.
             let former = Member {
@@ -111,7 +131,7 @@ fn restore(
         })?;
         return Ok((begun, false));
     }
-    let begun = create(&config, |new| {
+    let begun = create(&config, succession, |new| {
         let backup = BackupFile::open(&mut input).map_err(unreadable)?;
         let receiver = Receiver::begin(
             new.base.clone(),
@@ -152,8 +172,9 @@ type Filled = (History<RealDisk>, Option<u64>);
 /// Creates a cluster of one node in the data directory. `fill` writes its state.
 pub(super) fn create(
     config: &StorageSettings,
+    succession: Succession,
     fill: impl FnOnce(&NewFiles<'_>) -> Result<Filled, ServerError>,
-) -> Result<BegunAnew, ServerError> {
+) -> Result<NewCluster, ServerError> {
     let directory = &config.data_dir;
     etcd_data::check_directory(directory)?;
     let was_there = directory.exists();
@@ -163,7 +184,7 @@ pub(super) fn create(
     }
     let disk = RealDisk::open(directory)?;
     let mark = begin(config, &disk)?;
-    let restored = fill_and_begin(config, &disk, mark, fill).and_then(|begun| {
+    let restored = fill_and_begin(config, &disk, (mark, succession), fill).and_then(|begun| {
         recovery_mark::remove(&disk)?;
         Ok(begun)
     });
@@ -251,9 +272,9 @@ fn clean_up(config: &StorageSettings, disk: &RealDisk, was_there: bool) -> Resul
 fn fill_and_begin(
     config: &StorageSettings,
     disk: &RealDisk,
-    mark: RecoveryMark,
+    (mark, succession): (RecoveryMark, Succession),
     fill: impl FnOnce(&NewFiles<'_>) -> Result<Filled, ServerError>,
-) -> Result<BegunAnew, ServerError> {
+) -> Result<NewCluster, ServerError> {
     let directory = &config.data_dir;
     let new = NewFiles {
         config,
@@ -266,16 +287,16 @@ fn fill_and_begin(
     };
     let (history, backup) = fill(&new)?;
     make_current(disk, StoreNumber::FIRST)?;
-    let begun = begin_cluster(
+    let cluster = begin_cluster(
         (config, disk),
         (&new.base, &history),
         &config.name,
-        (new.successor, this_moment(false)),
+        (new.successor, this_moment(false, succession)),
     )?;
     if backup.is_some() {
-        origin::store(disk, begun.origin(backup))?;
+        origin::store(disk, cluster.begun.origin(backup))?;
     }
-    Ok(begun)
+    Ok(cluster)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use super::{
     Config, ConfigError, EtcdSettings, HistoryFlags, LimitFlags, NodeTrustFlags, Proxies, RepairFlags, etcd,
     help, small_volume,
 };
+use crate::recovery::Succession;
 
 /// Name of the program in packages and images.
 const INSTALLED_NAME: &str = "raftkv";
@@ -40,6 +41,25 @@ const WITH_FLAG: &str = "with";
 const WITH_HELP: &str = "\
 Data directory of another stopped node of the cluster, or a copy of it; can be repeated. A salvage then loses only \
 what is intact in none of them";
+
+/// Flag of `server recover`; see [`Invocation::succession`].
+const DRILL_FLAG: &str = "drill";
+const DRILL_HELP: &str = "\
+Make an independent cluster, to test a recovery or to read the keys of a directory. Without this flag the new cluster \
+supersedes the old one, and fences the old nodes that reach it";
+
+/// Flag of `server restore`; see [`Invocation::succession`].
+const SUPERSEDE_FLAG: &str = "supersede";
+const SUPERSEDE_HELP: &str = "\
+Declare the cluster of the backup dead: the new cluster fences the old nodes that reach it. Give it on each node that \
+you restore. Without this flag the new cluster is independent, as a test restore must be";
+
+/// Name of `server resume`; see [`Invocation::resume`].
+const RESUME: &str = "resume";
+const RESUME_ABOUT: &str = "\
+Let a fenced node try again, whether or not it runs. It needs no login, and changes no data. If the cause is still there, \
+the node is fenced again.";
+const DATA_DIR_FLAG: &str = "data-dir";
 
 /// Subcommands that use no data directory and no port.
 #[derive(Clone, Debug, Subcommand)]
@@ -94,6 +114,12 @@ pub struct Invocation {
     pub other_directories: Vec<PathBuf>,
     /// Files with the secret keys for `server restore`.
     pub key_files: Vec<PathBuf>,
+    /// Whether the cluster that `server recover` or `server restore` makes supersedes the old one. Unstable.
+    #[doc(hidden)]
+    pub succession: Succession,
+    /// The data directory of `server resume`, which runs in place of a node. Unstable.
+    #[doc(hidden)]
+    pub resume: Option<PathBuf>,
 }
 
 impl Invocation {
@@ -141,7 +167,17 @@ impl Invocation {
         // This hidden flag is no setting.
         flags.stop_with_input = typed.get_flag("stop_with_input");
         let recover = typed.subcommand_matches("recover");
+        let supersedes = match typed.subcommand() {
+            Some(("recover", recover)) => !recover.get_flag(DRILL_FLAG),
+            Some(("restore", restore)) => restore.get_flag(SUPERSEDE_FLAG),
+            Some(_) | None => false,
+        };
         Ok(Invocation {
+            succession: match supersedes {
+                true => Succession::Superseding,
+                false => Succession::Independent,
+            },
+            resume: paths(typed.subcommand_matches(RESUME), DATA_DIR_FLAG).pop(),
             describe: describe.transpose()?,
             salvage: recover.is_some_and(|recover| recover.get_flag(SALVAGE_FLAG)),
             other_directories: paths(recover, WITH_FLAG),
@@ -173,6 +209,8 @@ impl Invocation {
             salvage: false,
             other_directories: Vec::new(),
             key_files: Vec::new(),
+            succession: Succession::Independent,
+            resume: None,
         })
     }
 
@@ -199,10 +237,8 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .help_heading(None)
         .display_order(0)
         .help(CONFIG_HELP);
-    let salvage = Arg::new(SALVAGE_FLAG)
-        .long(SALVAGE_FLAG)
-        .action(ArgAction::SetTrue)
-        .help(SALVAGE_HELP);
+    let switch = |name, help: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help);
+    let (salvage, drill) = (switch(SALVAGE_FLAG, SALVAGE_HELP), switch(DRILL_FLAG, DRILL_HELP));
     let with = Arg::new(WITH_FLAG)
         .long(WITH_FLAG)
         .value_name("DIR")
@@ -216,14 +252,23 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .value_parser(value_parser!(PathBuf))
         .action(ArgAction::Append)
         .help(KEY_FILE_HELP);
+    let data_dir = Arg::new(DATA_DIR_FLAG)
+        .long(DATA_DIR_FLAG)
+        .value_name("DIR")
+        .value_parser(value_parser!(PathBuf))
+        .required(true)
+        .help("Data directory of the fenced node");
     let describe = Describe::augment_subcommands(clap::Command::new(program).next_display_order(None));
     let node = all_flags().name(program);
     let examples = node.get_after_help().map(ToString::to_string).unwrap_or_default();
     node.after_help(examples.replace("    server ", &format!("    {program} ")))
         .arg(&file)
+        .subcommand(clap::Command::new(RESUME).about(RESUME_ABOUT).arg(data_dir))
         .subcommand(etcd::grammar())
         .subcommands(describe.get_subcommands())
-        .mut_subcommand("recover", |recover| recover.arg(salvage).arg(with))
-        .mut_subcommand("restore", |restore| restore.arg(key_file))
+        .mut_subcommand("recover", |recover| recover.args([drill, salvage, with]))
+        .mut_subcommand("restore", |restore| {
+            restore.args([switch(SUPERSEDE_FLAG, SUPERSEDE_HELP), key_file])
+        })
         .mut_subcommand("config", |config| config.arg(file).args(settings::definitions()))
 }

@@ -32,7 +32,7 @@ use super::node_state::NodeState;
 use super::pending::Waiting;
 use super::reply_batch::ReplyBatch;
 use super::slow_log::SlowLog;
-use crate::data_directory::{origin, quarantine, stop};
+use crate::data_directory::{fence, quarantine};
 use crate::error::ServerError;
 use crate::internal::{Handled, Input, Output, Replica};
 use crate::jobs::Part;
@@ -347,9 +347,11 @@ impl NodeLoop {
             }
             Output::LogEvent(log_event) => self.log_event(&log_event),
             Output::Quarantine(verdict) => self.log.record(move |disk| quarantine::store(disk, &verdict))?,
-            Output::RecordOrigin(moved) => self.log.record(move |disk| origin::store(disk, moved))?,
-            Output::RecordStop(verdict) => self.log.record(move |disk| stop::store(disk, &verdict))?,
-            Output::RecordDefeat(defeat) => self.log.record(move |disk| stop::store_defeat(disk, defeat))?,
+            Output::RecordFence(verdict) => {
+                let stored = self.state.fence.clone();
+                self.log
+                    .record(move |disk| fence::store(disk, &verdict).map(|()| stored.begin()))?;
+            }
             Output::SendNode { to, message } => self.peers.send(&to, Message::Node(message)),
             Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
             Output::LogWarning(line) => tracing::warn!("{line}"),

@@ -72,6 +72,8 @@ pub(crate) struct NodeState {
     pub(crate) membership: Stop,
     /// Begins when the node learns that it was removed from its cluster.
     pub(crate) removal: Stop,
+    /// Begins when the data directory has the file that fences the node.
+    pub(crate) fence: Stop,
     /// Whether a removal ends the process. It is set before the event loop starts.
     pub(crate) ends_when_removed: AtomicBool,
     pub(crate) leaving: Leaving,

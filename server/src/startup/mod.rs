@@ -8,6 +8,7 @@
 //! storage.rs        opens the data directory, by the loop of `life`
 //! damage.rs         explains errors that come from damaged files
 //! etcd_data.rs      refuses directories and snapshots of etcd
+//! fence.rs          notices that the fence of a running node was lifted
 //! node_thread.rs    assembles the node and runs its event loop
 //! signals.rs        signals of the system that stop a server
 //! systemd.rs        reports readiness and liveness to systemd
@@ -15,6 +16,7 @@
 
 pub(crate) mod damage;
 pub(crate) mod etcd_data;
+mod fence;
 pub(crate) mod listeners;
 mod more_listeners;
 mod node_thread;

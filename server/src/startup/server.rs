@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 use raftkv_protocol::{Address, NodeId, Urls};
 use tokio::sync::oneshot;
 
+use super::fence::StoredFence;
 use super::listeners::{self, Listeners};
 use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
@@ -45,6 +46,7 @@ pub struct ServerHandle {
     leaving: Leaving,
     /// The removal of the node, if that ends the process.
     removal: Option<Stop>,
+    fence: StoredFence,
 }
 
 #[derive(Debug)]
@@ -108,6 +110,7 @@ impl Server {
             loss.members.dedup();
         }
         let loss = storage.found.loss.clone();
+        let fence = StoredFence::new(&settings.storage.data_dir, state.fence.clone(), &storage.found);
         if storage.log.is_none() && loss.is_none() {
             check_join(&network.endpoints.join, &identity.address)?;
         }
@@ -157,6 +160,7 @@ impl Server {
             cause: loss.map(|loss| loss.cause),
             leaving: state.leaving.clone(),
             removal: ends_when_removed.then(|| state.removal.clone()),
+            fence,
         })
     }
 }
@@ -353,6 +357,10 @@ async fn wait_for_end(
         }
         () = stop => End::Requested,
         () = server.leaving.begun() => End::Left,
+        () = server.fence.lifted() => {
+            tracing::info!("the fence of this node was lifted, so it opens its data directory again");
+            End::Left
+        }
         () = begun(&server.removal) => {
             tracing::warn!("the member has been permanently removed from the cluster, so the process ends");
             End::Requested

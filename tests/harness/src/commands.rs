@@ -46,3 +46,14 @@ pub fn recover(data_directory: &Path, flags: &[&str]) -> Printed {
         .args(flags);
     server.output().expect("the server runs").into()
 }
+
+/// Runs `server resume` on a data directory.
+///
+/// # Panics
+/// Panics if the server cannot be run.
+#[must_use]
+pub fn resume(data_directory: &Path) -> Printed {
+    let mut server = Command::new(&Binaries::get().server);
+    server.args(["resume", "--data-dir"]).arg(data_directory);
+    server.output().expect("the server runs").into()
+}

@@ -12,7 +12,7 @@
 //! cluster.rs       several nodes
 //! node.rs          one server process
 //! kvctl.rs         the command line client
-//! commands.rs      `server restore` and `server recover`
+//! commands.rs      `server restore`, `server recover` and `server resume`
 //! http.rs          the HTTP API of a node
 //! certificates.rs  TLS certificates
 //! binaries.rs      the programs under test
@@ -41,7 +41,7 @@ mod wait;
 pub use binaries::Binaries;
 pub use certificates::{Certificates, TLS_FLAGS, block_on, dial};
 pub use cluster::{Cluster, Links, NODE_NAMES};
-pub use commands::{recover, restore, restore_with};
+pub use commands::{recover, restore, restore_with, resume};
 pub use error::HarnessError;
 pub use files::{DataFiles, incompressible};
 pub use http::{HttpClient, Reply, Status, agent, delete, get, metric, post};

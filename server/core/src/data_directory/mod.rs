@@ -4,12 +4,12 @@
 //! identity.rs    the name and identity of the node
 //! origin.rs      the restore or recovery that has created it
 //! quarantine.rs  the reason why a diverged node does not serve
-//! stop.rs        the reason why a node does not vote until an operator decides
+//! fence.rs       the reason why a node does not vote until an operator decides
 //! ```
 
 pub mod damage_record;
+#[doc(hidden)]
+pub mod fence;
 pub mod identity;
 pub mod origin;
 pub mod quarantine;
-#[doc(hidden)]
-pub mod stop;

@@ -3,12 +3,12 @@
 //! ```text
 //! file `origin`    0  8  magic "RAFTKVOR"                 26  1  1: a restore, 0: a recovery
 //!                  8  2  format version                   27  8  hash of the restored file
-//!                 10  8  the new cluster's id             35     the revision in decimal digits, since 0.6
+//!                 10  8  the new cluster's id             35     a text that only release 0.6 writes and reads,
 //!                 18  8  last index of the new log               and the CRC-32C of everything before
 //! ```
 //! The other numbers are little-endian.
 
-use raftkv_protocol::{ClusterId, Revision};
+use raftkv_protocol::ClusterId;
 use raftkv_raft::Index;
 use serde::{Deserialize, Serialize};
 
@@ -39,14 +39,13 @@ struct Fields {
 /// # Errors
 /// When the file can not be read.
 pub fn load<D: Disk>(disk: &D) -> Result<Option<Origin>, SmallFileError> {
-    let Some((fields, revision)) = FILE.read::<Fields>(disk)? else {
+    let Some((fields, _)) = FILE.read::<Fields>(disk)? else {
         return Ok(None);
     };
     Ok(Some(Origin {
         cluster: ClusterId(fields.cluster),
         last: Index::new(fields.last).ok_or_else(|| FILE.damaged("its log index is 0"))?,
         backup: fields.is_backup.then_some(fields.backup),
-        revision: revision.parse().ok().map(Revision),
     }))
 }
 
@@ -55,8 +54,7 @@ pub fn load<D: Disk>(disk: &D) -> Result<Option<Origin>, SmallFileError> {
 /// # Errors
 /// When the disk fails.
 pub fn store<D: Disk>(disk: &D, origin: Origin) -> Result<(), SmallFileError> {
-    let revision = origin.revision.map(|revision| revision.0.to_string());
-    FILE.replace(disk, &fields(origin), &revision.unwrap_or_default())
+    FILE.replace(disk, &fields(origin), "")
 }
 
 /// Durably removes the origin.
@@ -86,7 +84,6 @@ mod tests {
             cluster: ClusterId(0x0102),
             last: Index::FIRST,
             backup: Some(9),
-            revision: None,
         };
         let mut expected =
             b"RAFTKVOR\x01\x00\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x09\0\0\0\0\0\0\0".to_vec();

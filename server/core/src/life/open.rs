@@ -155,7 +155,7 @@ pub(super) fn whole<D: Directory>(
         (found.loss, former_members) = (Some(loss), members);
     }
     found.origin = survey.origin.filter(|_| restored.is_some());
-    (found.stop, found.defeat, found.damage) = (survey.stop, survey.defeat, survey.record);
+    (found.fence, found.damage) = (survey.fence, survey.record);
     Ok(Opened {
         directory: directory.clone(),
         beside: None,
@@ -200,7 +200,7 @@ pub(super) fn without_state<D: Directory>(
     });
     let damage = Some(survey.refusal());
     (found.origin, found.damage) = (survey.origin, survey.record);
-    (found.stop, found.defeat) = (survey.stop, survey.defeat);
+    found.fence = survey.fence;
     Ok(Opened {
         directory: directory.clone(),
         beside: None,

@@ -9,9 +9,9 @@ use super::files::{self, GIVEN_UP, MOVING, base_directory, store_of_base};
 use super::recovery_mark::{self, Stage};
 use super::{Directory, Fault, Purpose, Settings};
 use crate::data_directory::identity::{self, IdentityError};
-use crate::data_directory::{damage_record, origin, quarantine, stop};
+use crate::data_directory::{damage_record, fence, origin, quarantine};
 use crate::disk::Disk;
-use crate::internal::{Defeat, RemainingFiles, Stop};
+use crate::internal::{Fence, RemainingFiles};
 use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment};
 use crate::membership::Membership;
 use crate::replica::{DamageRecord, Origin, Quarantine, Restored, RestoredLog};
@@ -43,8 +43,7 @@ pub(super) struct Survey<D: Directory> {
     pub(super) identity: NodeId,
     pub(super) origin: Option<Origin>,
     pub(super) quarantine: Option<Quarantine>,
-    pub(super) stop: Option<Stop>,
-    pub(super) defeat: Option<Defeat>,
+    pub(super) fence: Option<Fence>,
     pub(super) record: DamageRecord,
     pub(super) log: Option<SurveyedLog<D::Disk>>,
     pub(super) store: StoreNumber,
@@ -80,8 +79,7 @@ impl<D: Directory> Survey<D> {
             identity: NodeId(0),
             origin: None,
             quarantine: None,
-            stop: None,
-            defeat: None,
+            fence: None,
             record: DamageRecord::default(),
             log: None,
             store: StoreNumber::FIRST,
@@ -165,7 +163,7 @@ impl<D: Directory> Survey<D> {
 
     /// Returns whether a mark says that the state can differ from that of the other members.
     fn is_state_doubted(&self) -> bool {
-        self.has("quarantine") || self.has("stopped")
+        self.has("quarantine") || self.has(fence::NAME)
     }
 
     fn read_identity(&mut self, disk: &D::Disk, settings: &Settings) -> Result<(), Fault> {
@@ -202,9 +200,9 @@ impl<D: Directory> Survey<D> {
     fn read_marks(&mut self, disk: &D::Disk) -> Result<(), Fault> {
         let quarantine = self.unless_damaged(quarantine::load(disk))?;
         let origin = self.unless_damaged(origin::load(disk))?;
-        let stop = self.unless_damaged(stop::load(disk))?;
-        self.facts.has_damaged_mark = quarantine.is_none() || origin.is_none() || stop.is_none();
-        (self.stop, self.defeat) = (stop.flatten(), stop::load_defeat(disk));
+        let fence = self.unless_damaged(fence::load(disk))?;
+        self.facts.has_damaged_mark = quarantine.is_none() || origin.is_none() || fence.is_none();
+        self.fence = fence.flatten();
         (self.quarantine, self.origin) = (quarantine.flatten(), origin.flatten());
         self.record = damage_record::load(disk, self.identity)?;
         Ok(())

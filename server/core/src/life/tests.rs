@@ -341,7 +341,6 @@ fn only_a_restore_that_has_never_served_is_emptied() {
     for last in [ENTRIES - 1, ENTRIES] {
         let place = copy(&whole);
         let origin = Origin {
-            revision: None,
             cluster: CLUSTER,
             last: raftkv_raft::Index::new(last).unwrap(),
             backup: Some(7),

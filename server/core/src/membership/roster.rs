@@ -1,5 +1,5 @@
 //! The part of the member list that consensus does not use: reservations, public ids, URLs, recent
-//! replacements, preferred leaders, and the decisions of operators about other clusters.
+//! replacements, preferred leaders, former addresses, and the clusters that this one supersedes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +17,7 @@ use super::Membership;
 /// Log time for which a replacement is remembered: 24 hours.
 const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
 
-/// Number of dismissed clusters, and of ancestors, that are remembered.
+/// Number of superseded clusters that are remembered.
 const MOST_CLUSTERS: usize = 16;
 
 /// Number of former addresses that are remembered.
@@ -80,6 +80,14 @@ struct Profile {
     urls: Urls,
 }
 
+/// The records of a cluster that supersedes these. Those that only release 0.6 reads stay empty.
+fn superseding(ancestors: Vec<ClusterId>) -> Decisions {
+    Decisions {
+        ancestors,
+        ..Decisions::default()
+    }
+}
+
 impl Roster {
     /// Sets the public id and the URLs of a member.
     pub fn describe(&mut self, identity: NodeId, id: MemberId, urls: Urls) {
@@ -128,37 +136,22 @@ impl Roster {
         self.replacements.iter().filter(counts).count()
     }
 
-    /// Records that an operator has kept this cluster, which had given way to `rival` before that time.
-    pub(crate) fn dismiss(&mut self, rival: ClusterId, at_us: u64) {
-        let dismissed = &mut self.decisions.dismissed;
-        dismissed.remove(&rival);
-        if dismissed.len() >= MOST_CLUSTERS
-            && let Some((&oldest, _)) = dismissed.iter().min_by_key(|(_, at_us)| **at_us)
-        {
-            dismissed.remove(&oldest);
-        }
-        dismissed.insert(rival, at_us);
-    }
-
-    /// The roster of a cluster that is recovered or restored from `former`. A dismissed cluster stays dismissed, and the only place is new.
-    pub(crate) fn for_successor(
-        &self,
-        former: ClusterId,
-        successor: &Membership,
-        now_us: Option<u64>,
-    ) -> Roster {
-        let mut roster = Roster::default();
-        roster.decisions.dismissed.clone_from(&self.decisions.dismissed);
+    /// The roster of a cluster that supersedes `former`, and all clusters that `former` has superseded.
+    pub(crate) fn for_successor(&self, former: ClusterId) -> Roster {
         let ancestors = [&former].into_iter().chain(&self.decisions.ancestors);
-        roster.decisions.ancestors.extend(ancestors.take(MOST_CLUSTERS));
-        let places = successor.members.iter().map(|member| member.address.clone());
-        roster.decisions.places.extend(places.zip(now_us));
-        roster
+        Roster {
+            decisions: superseding(ancestors.take(MOST_CLUSTERS).copied().collect()),
+            ..Roster::default()
+        }
     }
 
-    /// Records the addresses that `after` leaves, and the time of each place that is new in it. A node that replaces a member
-    /// at its address inherits the time.
-    pub(crate) fn date_places(&mut self, before: &Membership, after: &Membership, now_us: u64) {
+    /// The clusters that this one supersedes, the latest first.
+    pub(crate) fn superseded(&self) -> &[ClusterId] {
+        &self.decisions.ancestors
+    }
+
+    /// Records the addresses that `after` leaves.
+    pub(crate) fn note_left_addresses(&mut self, before: &Membership, after: &Membership) {
         let known = before
             .members
             .iter()
@@ -166,15 +159,6 @@ impl Roster {
         let is_left = |(_, address): &(_, Address)| after.members.iter().all(|one| one.address != *address);
         let left = known.chain(self.left.drain(..)).filter(is_left);
         self.left = left.take(MOST_LEFT).collect();
-        let former = std::mem::take(&mut self.decisions.places);
-        for Member { name, address, .. } in &after.members {
-            let since_us = match before.at_place(name, address).next() {
-                Some(_) => former.get(address).copied(),
-                None => Some(now_us),
-            };
-            let place = since_us.map(|since_us| (address.clone(), since_us));
-            self.decisions.places.extend(place);
-        }
     }
 
     /// The addresses at which the cluster has or had a member. Releases up to 0.5 store no former ones, but the `first` members
@@ -272,7 +256,7 @@ impl Roster {
             profiles: BTreeMap::new(),
             replacements: self.replacements.clone(),
             preference: self.preference.clone(),
-            decisions: self.decisions.clone(),
+            decisions: superseding(self.decisions.ancestors.clone()),
             left: self.left.clone(),
         };
         next.preference.names.retain(|name| after.named(name).is_some());
@@ -388,10 +372,10 @@ mod tests {
     }
 
     #[test]
-    fn the_decisions_precede_the_former_addresses_and_keep_the_latest_dismissals() {
+    fn the_decisions_of_release_0_6_precede_the_former_addresses() {
         let mut roster = Roster::default();
         roster.decisions.places.insert("a".into(), 4);
-        roster.dismiss(ClusterId(6), 8);
+        roster.decisions.dismissed.insert(ClusterId(6), 8);
         let bytes = roster.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08\0");
         assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));
@@ -399,14 +383,10 @@ mod tests {
         let longer = roster.encode_after(Vec::new()).unwrap();
         assert_eq!(longer, [&bytes[..], b"\x01\x02\x01b"].concat());
         assert_eq!(Roster::decode(&longer).as_ref(), Ok(&roster));
-
-        (7..=22).for_each(|rival| roster.dismiss(ClusterId(rival), 100 - rival));
-        let kept = roster.decisions.dismissed.keys();
-        assert!(kept.map(|rival| rival.0).eq(7..=22));
     }
 
     #[test]
-    fn a_place_has_the_time_at_which_the_cluster_got_it() {
+    fn the_addresses_that_no_member_has_any_more_are_remembered() {
         let member = |&(identity, name, address): &(u64, &str, &str)| Member {
             name: name.into(),
             identity: NodeId(identity),
@@ -415,24 +395,21 @@ mod tests {
             voter: true,
         };
         let cluster = |members: &[_]| Membership::of(ClusterId(7), members.iter().map(member).collect());
-        let dates = |steps: &[&[_]]| {
+        let left = |steps: &[&[_]]| {
             let mut roster = Roster::default();
-            for (step, now_us) in steps.windows(2).zip(1..) {
-                roster.date_places(&cluster(step[0]), &cluster(step[1]), now_us);
+            for step in steps.windows(2) {
+                roster.note_left_addresses(&cluster(step[0]), &cluster(step[1]));
             }
-            let places = roster.decisions.places.iter();
-            let places = places.map(|(address, since_us)| format!("{address}{since_us}"));
-            let left = roster.left.iter().map(|(_, address)| format!("-{address}"));
-            Vec::from_iter(places.chain(left)).join(" ")
+            Vec::from_iter(roster.left.iter().map(|(_, address)| address.to_string())).join(" ")
         };
         let (a, b, c) = ((1, "n1", "a"), (2, "n2", "b"), (3, "n3", "c"));
-        assert_eq!(dates(&[&[a], &[a], &[a, b], &[a, b, c]]), "b2 c3");
+        assert_eq!(left(&[&[a], &[a], &[a, b], &[a, b, c]]), "");
         // A founder moves there and back, and rejoins.
         let (moved, rejoined) = ((2, "n2", "c"), (4, "n2", "b"));
         let steps: [&[_]; 5] = [&[a, b], &[a, moved], &[a, b], &[a, b, rejoined], &[a, rejoined]];
-        assert_eq!(dates(&steps), "b2 -c");
-        assert_eq!(dates(&[&[a, b], &[a, moved], &[a], &[a]]), "-c -b");
-        assert_eq!(dates(&[&[a, b], &[a, b, rejoined], &[a, rejoined]]), "");
+        assert_eq!(left(&steps), "c");
+        assert_eq!(left(&[&[a, b], &[a, moved], &[a], &[a]]), "c b");
+        assert_eq!(left(&[&[a, b], &[a, b, rejoined], &[a, rejoined]]), "");
     }
 
     #[test]

@@ -190,8 +190,13 @@ impl Formed {
                 peers.hear_copy(&presence, now)
             }
             NodeMessage::Outdated { incarnation, address } => {
-                Peers::told_outdated(core, incarnation, &address, out)
+                core.told_outdated(now, incarnation, &address, out)
             }
+            NodeMessage::Superseded {
+                incarnation,
+                successor,
+                address,
+            } => core.told_superseded(now, incarnation, (successor, &address), out),
             // A statement arrives as its occasion.
             NodeMessage::Copy(_) | NodeMessage::Statement(_) => {}
             NodeMessage::Offer { identity, able_ms } => peers.offer_received(core, now, identity, able_ms),
@@ -300,7 +305,7 @@ impl Formed {
                 unreachable!("the replica takes these in every phase")
             }
         }
-        self.core.stop_at_other_history(out);
+        self.peers.judge_rejected_leader(&mut self.core, now, out);
         self.end_requests(out);
         match is_repairable {
             true => Handled::Accepted,

@@ -75,10 +75,10 @@ pub(crate) mod unstable {
     pub use crate::replica::shared::input::{Handled, Input, ReadOptions};
     pub use crate::replica::shared::mode::{Mode, Outage};
     pub use crate::replica::types::config::ReplicaSettings;
+    pub use crate::replica::types::fence::Fence;
     pub use crate::replica::types::mend::{Lacking, MendJob, MendScope, Mended};
     pub use crate::replica::types::output::Output;
     pub use crate::replica::types::restart::Restart;
-    pub use crate::replica::types::stop::{Defeat, Stop};
 }
 
 pub use formed::statistics::{

@@ -28,44 +28,32 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
     ),
     (
-        "lagging_node_sees_no_write",
-        "a member that has missed the first write stops a successor (R110)",
+        "reused_machine_stops_its_new_cluster",
+        "a cluster stops, because an unrelated one still lists a machine that it has reused (R102)",
+    ),
+    (
+        "rolled_back_leader_fences_the_quorum",
+        "one node on an older copy of its directory fences the healthy quorum (R109)",
+    ),
+    (
+        "listed_founder_serves_on",
+        "a founder that has lost its disk serves an empty cluster beside its old one (R102)",
+    ),
+    (
+        "wait_of_a_founder_counts_as_service",
+        "a founder that has lost its disk serves again after it has waited for an hour (R102)",
+    ),
+    (
+        "recovery_begins_beside_a_leader",
+        "a recovery that was run by mistake fences a cluster that has a leader (R110)",
+    ),
+    (
+        "successor_without_a_leader_fences",
+        "one forgotten node of a recovery that was given up fences the old cluster (R110)",
     ),
     (
         "empty_peer_gets_no_answer",
         "a grown cluster does not tell an empty member that it has a place (R84)",
-    ),
-    (
-        "times_of_places_ignored",
-        "a drill stops a cluster that has got its machine later (R110)",
-    ),
-    (
-        "release_forgotten",
-        "a cluster that an operator has given up stops the one that was kept (R111)",
-    ),
-    (
-        "release_recorded_at_once",
-        "a predecessor that an operator has released stops a successor that has run all the time (R111)",
-    ),
-    (
-        "release_of_a_part_recorded",
-        "a predecessor that an operator has released in part stops its successor (R111)",
-    ),
-    (
-        "dismissed_cluster_serves_on",
-        "a cluster that an operator has given up serves beside the one that was kept (R111)",
-    ),
-    (
-        "successor_taken_for_a_drill",
-        "a predecessor that has won an empty member serves beside its successor (R110)",
-    ),
-    (
-        "claim_to_an_outdated_member_ignored",
-        "a cluster keeps serving although a member with an old configuration has given way (R111)",
-    ),
-    (
-        "verdict_of_an_outdated_member_followed",
-        "a process that has missed a move stops its serving cluster (R111)",
     ),
     (
         "configurations_ordered_by_index",
@@ -81,35 +69,15 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     (
         "new_member_acts_on_a_former_list",
-        "a new member stops, or stops another cluster, because of a founder that has left (R110)",
-    ),
-    (
-        "former_place_defended",
-        "a member that has missed a move stops because of a drill on the former machine (R110)",
+        "a new member calls the machine of a founder that has left, and disturbs the cluster there (R110)",
     ),
     (
         "former_machine_of_an_older_release_welcomed",
         "a former machine of an older release gets the place of its moved member (R108)",
     ),
     (
-        "release_outlasts_a_move",
-        "a drill that was once released stops a cluster that moves to its machine later (R110)",
-    ),
-    (
-        "removed_machine_stops_a_young_cluster",
-        "a removed machine stops an unrelated cluster before it has learned of its removal (R102)",
-    ),
-    (
         "lagging_member_refuses_a_move_back",
         "a member that has missed a move back suspends the node that has the last writes (R108)",
-    ),
-    (
-        "ancestors_forgotten",
-        "a cluster serves beside its successor, because it has replaced all members of the backup (R110)",
-    ),
-    (
-        "release_of_an_unused_node_recorded",
-        "a single node that an operator has only read stops a majority (R111)",
     ),
     (
         "older_leader_hears_a_start_first",
@@ -132,35 +100,11 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster while a damaged member calls it (R102)",
     ),
     (
-        "successor_gives_way_to_the_dead",
-        "a recovered cluster with writes stops when its predecessor returns (R110)",
-    ),
-    (
         "predecessor_serves_on",
         "a cluster serves beside its recovered successor (R110)",
     ),
     (
-        "expiry_is_a_write_after_a_restart",
-        "a recovered cluster without a write stops its predecessor (R110)",
-    ),
-    (
-        "drill_claims_a_member",
-        "a cluster stops when one of its nodes moves to a machine of its drill (R110)",
-    ),
-    (
-        "drill_stops_its_original",
-        "a restored cluster at other addresses stops the one that it was made from (R110)",
-    ),
-    (
-        "minority_stops_an_agreed_cluster",
-        "one stale machine stops a cluster of several founders (R102)",
-    ),
-    (
-        "cluster_gives_way_in_part",
-        "only the node that hears the other cluster stops (R111)",
-    ),
-    (
-        "stop_forgotten_at_restart",
+        "fence_forgotten_at_restart",
         "a cluster that has given way serves again after a restart (R111)",
     ),
     (
@@ -210,10 +154,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "founded_beside_known_members",
         "a cluster is founded although former members or callers have one (R102)",
-    ),
-    (
-        "second_cluster_of_several_serves_on",
-        "only a cluster of one gives way to an older cluster that lists its node (R102)",
     ),
     (
         "forming_without_every_peer",

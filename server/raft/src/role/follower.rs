@@ -45,9 +45,6 @@ impl Follower {
 
     /// Notes the leader of this term.
     pub(crate) fn learn_leader(&mut self, shared: &mut Shared, leader: NodeId) {
-        if self.leader.is_some_and(|known| known != leader) {
-            return shared.halt();
-        }
         self.leader = Some(leader);
         shared.report_follows(Some(leader));
     }
@@ -98,8 +95,9 @@ impl Follower {
         let ids = std::iter::once(append.prev).chain(append.entries.iter().map(|entry| entry.id));
         if ids
             .take_while(|id| id.index <= commit)
-            .any(|id| shared.halt_if_contradicted(id))
+            .any(|id| shared.is_contradicted_by(id))
         {
+            shared.rejected_leader = Some(leader);
             return;
         }
         if !matches_at(shared, append.prev) {
@@ -197,7 +195,8 @@ impl Follower {
     ) -> SnapshotVerdict {
         self.hear(shared, now);
         let last = offer.last;
-        if shared.halt_if_contradicted(last) {
+        if shared.is_contradicted_by(last) {
+            shared.rejected_leader = Some(offer.from);
             return SnapshotVerdict::Refused;
         }
         if !matches_at(shared, last) {

@@ -6,6 +6,7 @@ use crate::harness::lone::{
 use crate::harness::{Durable, command, entry, id, index, voters};
 use raftkv_raft::{
     Config, Configuration, EntryId, EntryKind, Message, NodeId, ProposeError, ReplicationSession, RoleName,
+    Term,
 };
 
 fn refused(at: u64, hint: EntryId) -> Message {
@@ -82,18 +83,34 @@ fn r18_cut_starts_at_the_first_real_conflict() {
 }
 
 #[test]
-fn r19_conflict_with_a_committed_entry_halts() {
+fn r19_leader_that_lacks_a_committed_entry_is_ignored_for_its_term() {
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]).committed(3));
     node.hear(2, 4, append(id(2, 1), 1, entries(&[(3, 3)])));
-    assert!(node.node.raft.has_other_history() && !node.node.raft.is_behind());
+    assert_eq!(node.raft().rejected_leader(), Some(NodeId(2)));
+    assert_eq!(node.hear(2, 4, heartbeat(None, 1)), []);
+    assert_eq!(node.hear(2, 4, Message::TimeoutNow), []);
+    assert_eq!((node.raft().leader(), node.raft().term()), (None, Term(4)));
+    node.persist();
+    let campaign = messages(node.time_out());
+    assert!(
+        matches!(campaign[..], [Message::PreVoteRequest { .. }, ..]),
+        "{campaign:?}"
+    );
+
+    node.hear(3, 5, heartbeat(None, 1));
+    assert_eq!(
+        (node.raft().leader(), node.raft().rejected_leader()),
+        (Some(NodeId(3)), None)
+    );
 }
 
 #[test]
-fn r19_second_leader_of_the_term_halts() {
+fn r19_second_leader_of_the_term_is_ignored() {
     let mut node = Lone::new();
     node.hear(2, 2, heartbeat(None, 1));
-    node.hear(3, 2, heartbeat(None, 1));
-    assert!(node.node.raft.has_other_history() && !node.node.raft.is_behind());
+    assert_eq!(node.hear(3, 2, heartbeat(None, 1)), []);
+    assert_eq!(node.raft().rejected_leader(), Some(NodeId(3)));
+    assert_eq!(node.raft().leader(), Some(NodeId(2)));
 }
 
 #[test]

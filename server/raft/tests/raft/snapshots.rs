@@ -424,24 +424,31 @@ fn s08_empty_learner_takes_a_snapshot() {
 }
 
 #[test]
-fn r19_snapshot_of_another_entry_than_the_committed_one_halts() {
+fn r19_snapshot_of_another_entry_than_the_committed_one_is_rejected() {
     let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]).committed(3));
     part(&mut node, 2, 4, id(3, 4));
-    assert!(node.node.raft.has_other_history() && !node.node.raft.is_behind());
+    assert_eq!(node.raft().rejected_leader(), Some(NodeId(2)));
 }
 
 #[test]
-fn r19_leader_whose_term_begins_within_the_committed_entries_halts() {
-    for (start, halts) in [(id(3, 4), true), (id(4, 4), false), (id(3, 1), false)] {
-        let mut node = Lone::with(Durable::bootstrapped(voters(3)).with_terms(&[1, 1]).committed(3));
-        node.node.raft.check_term_start(node.now, start);
-        assert_eq!(node.node.raft.has_other_history(), halts, "{start}");
+fn r19_leader_whose_term_begins_within_the_committed_entries_is_rejected() {
+    // The last one is a deposed leader.
+    for (start, is_rejected) in [
+        (id(3, 4), true),
+        (id(4, 4), false),
+        (id(3, 1), false),
+        (id(3, 2), false),
+    ] {
+        let disk = Durable::bootstrapped(voters(3)).with_terms(&[1, 1]);
+        let mut node = Lone::with(disk.committed(3).at_term(3));
+        node.node.raft.check_term_start(node.now, NodeId(2), start);
+        assert_eq!(node.raft().rejected_leader().is_some(), is_rejected, "{start}");
     }
 }
 
 #[test]
-fn r19_leader_of_another_history_below_the_base_halts() {
-    for (term, halts) in [(2, false), (3, true)] {
+fn r19_leader_of_another_history_below_the_base_is_rejected() {
+    for (term, is_rejected) in [(2, false), (3, true)] {
         let mut node = Lone::new();
         let offer = offer(2, 2, id(9, 2));
         assert_eq!(
@@ -449,7 +456,7 @@ fn r19_leader_of_another_history_below_the_base_halts() {
             SnapshotVerdict::Accepted
         );
         node.hear(3, 3, append(id(5, term), 1, Vec::new()));
-        assert_eq!(node.node.raft.has_other_history(), halts);
+        assert_eq!(node.raft().rejected_leader().is_some(), is_rejected);
     }
 }
 
@@ -488,10 +495,10 @@ fn r53_snapshot_of_an_older_term_is_refused_with_ours() {
 }
 
 #[test]
-fn r19_snapshot_of_a_second_leader_halts() {
+fn r19_snapshot_of_a_second_leader_is_rejected() {
     let mut leader = Lone::leading(Durable::bootstrapped(voters(3)));
     part(&mut leader, 3, 2, id(9, 2));
-    assert!(leader.node.raft.has_other_history() && !leader.node.raft.is_behind());
+    assert_eq!(leader.raft().rejected_leader(), Some(NodeId(3)));
 }
 
 #[test]

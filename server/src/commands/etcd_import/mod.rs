@@ -33,6 +33,7 @@ use crate::config::{EtcdSettings, HostPort, InvalidAddress};
 use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::logging::excerpt;
+use crate::recovery::Succession;
 use crate::startup::ServerSettings;
 use crate::store::history::History;
 use crate::transport::Tls;
@@ -161,7 +162,7 @@ impl EtcdFiles {
     ) -> Result<Option<HostPort>, ServerError> {
         let own_revision = source.summary.revision;
         let mut elsewhere = None;
-        let created = restore::create(&settings.storage, |new| {
+        let created = restore::create(&settings.storage, Succession::Independent, |new| {
             match load_and_meet(new, settings, tls, source, plan)? {
                 Taken::Imported(history) => Ok((history, None)),
                 Taken::Elsewhere(address, revision) => {

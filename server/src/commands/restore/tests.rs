@@ -52,6 +52,10 @@ fn start(directory: &Path) -> Result<storage::Storage, ServerError> {
     storage::open(&StorageSettings::new("r1", directory.to_owned()))
 }
 
+fn restore_r1(file: &Path, directory: &Path) -> Result<NewCluster, ServerError> {
+    restore((file, &[]), "r1", directory, Succession::Independent).map(|(cluster, _)| cluster)
+}
+
 #[test]
 fn a_backup_is_restored_into_whatever_is_an_empty_directory() {
     let (elsewhere, place) = two_directories();
@@ -69,7 +73,7 @@ fn a_backup_is_restored_into_whatever_is_an_empty_directory() {
         "new",
         "new-too/below",
     ] {
-        restore((&file, &[]), "r1", &path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
+        restore_r1(&file, &path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
         let started = start(&path(name)).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(started.restored.expect("a log").state.is_some(), "{name}");
     }
@@ -81,9 +85,9 @@ fn two_restores_of_one_backup_begin_two_histories() {
     let (elsewhere, place) = two_directories();
     let file = backup(elsewhere.path());
     let restored = |name: &str| {
-        restore((&file, &[]), "r1", &place.path().join(name))
+        restore_r1(&file, &place.path().join(name))
             .expect("a whole backup")
-            .0
+            .begun
     };
     let (one, other) = (restored("one"), restored("other"));
     assert_ne!(one.membership.epoch, other.membership.epoch);
@@ -107,7 +111,7 @@ fn what_is_no_whole_backup_leaves_the_directory_as_it_was() {
     ] {
         fs::write(&file, bytes).expect("room");
         for directory in [&there, &place.path().join("new")] {
-            let refused = restore((&file, &[]), "r1", directory).map(|_| ());
+            let refused = restore_r1(&file, directory).map(|_| ());
             let refused = refused.expect_err("it is no whole backup").to_string();
             assert!(refused.contains(why), "{refused}");
         }
@@ -124,7 +128,7 @@ fn a_restore_that_was_killed_is_not_started_on_and_can_be_run_again() {
     begin(&StorageSettings::new("r1", place.path().to_owned()), &disk).expect("it is empty");
     fs::create_dir(place.path().join("base-0001")).expect("room");
     fs::write(place.path().join("0001-0000000000000001.events"), "half").expect("room");
-    let second = restore((&file, &[]), "r1", place.path()).map(|_| ());
+    let second = restore_r1(&file, place.path()).map(|_| ());
     assert!(
         matches!(
             second,
@@ -138,7 +142,7 @@ fn a_restore_that_was_killed_is_not_started_on_and_can_be_run_again() {
         matches!(refused, Err(ServerError::RestoreUnfinished { .. })),
         "{refused:?}"
     );
-    restore((&file, &[]), "r1", place.path()).expect("it begins again");
+    restore_r1(&file, place.path()).expect("it begins again");
     start(place.path()).expect("a server can start");
 }
 
@@ -147,7 +151,7 @@ fn what_holds_something_is_left_alone() {
     let (elsewhere, place) = two_directories();
     let file = backup(elsewhere.path());
     fs::write(place.path().join("letter"), "dear").expect("room");
-    let refused = restore((&file, &[]), "r1", place.path()).map(|_| ());
+    let refused = restore_r1(&file, place.path()).map(|_| ());
     assert!(
         matches!(refused, Err(ServerError::RestoreOverData { .. })),
         "{refused:?}"

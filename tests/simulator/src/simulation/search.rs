@@ -95,11 +95,10 @@ pub fn in_parallel<T>(
 #[must_use]
 pub fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Outcome {
     let mut outcome = run(&Scenario::from_seed(seed), Options::with(mutant));
-    if let Some(founding) = run_story_of(seed, Options::with(mutant)) {
-        outcome.violations.extend(founding.violations);
-        for (mark, count) in founding.marks {
-            *outcome.marks.entry(mark).or_default() += count;
-        }
+    let story = run_story_of(seed, Options::with(mutant));
+    outcome.violations.extend(story.violations);
+    for (mark, count) in story.marks {
+        *outcome.marks.entry(mark).or_default() += count;
     }
     outcome
 }

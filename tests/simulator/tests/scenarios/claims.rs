@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{ClusterId, Consistency, ErrorCode};
+use raftkv_protocol::{Consistency, ErrorCode};
 
 use super::cluster::{Cluster, address, code, config, found, get, name, put};
 use super::members::{add, is_ready, joiner, remove, replace, voters, why_not_ready, write};
-use raftkv_core::membership::{Membership, Tombstone};
-use raftkv_core::replica::LogEvent;
+use raftkv_core::replica::{LogEvent, WarningKind};
 
 /// A cluster that node1 bootstrapped alone and that has grown to three members. Then node1 loses its data
 /// directory.
@@ -25,7 +24,7 @@ fn grown_without_its_bootstrapping_node(seed: u64) -> Cluster {
     cluster
 }
 
-fn gives_way(cluster: &Cluster) -> bool {
+fn waits(cluster: &Cluster) -> bool {
     why_not_ready(cluster, 0).contains("both could accept writes")
 }
 
@@ -39,13 +38,10 @@ fn bootstrapping_node_with_an_empty_directory_stops_serving_and_names_the_way_ba
         let id = cluster.membership(0).unwrap().cluster;
         assert!(cluster.log_events.contains(&(0, LogEvent::Bootstrapped(id))));
         let started = cluster.now;
-        cluster.run_until("it gives way", gives_way);
+        cluster.run_until("it waits", waits);
         assert!(cluster.now.since(started) < Duration::from_millis(2500));
         let why = why_not_ready(&cluster, 0);
-        assert!(
-            why.contains("member replace node1") && why.contains("--join 127.0.0.1:700"),
-            "{why}"
-        );
+        assert!(why.contains("--join 127.0.0.1:700"), "{why}");
         for request in [put("a", "v"), get("a", Consistency::Stale)] {
             assert_eq!(code(&cluster.call(0, request)), Some(ErrorCode::NotServing));
         }
@@ -63,70 +59,43 @@ fn bootstrapping_node_with_an_empty_directory_stops_serving_and_names_the_way_ba
 }
 
 #[test]
-fn cluster_of_one_serves_again_once_the_other_has_removed_its_node_and_an_operator_agrees() {
+fn cluster_of_one_serves_again_once_the_other_has_removed_its_node() {
     let mut cluster = grown_without_its_bootstrapping_node(310);
     cluster.start(0);
-    cluster.run_until("it gives way", gives_way);
-    // Silence of the other cluster proves nothing.
-    cluster.isolate(0);
+    cluster.run_until("it waits", waits);
     cluster.run_for(Duration::from_secs(30));
-    assert!(gives_way(&cluster));
-    cluster.rejoin(0);
+    assert!(waits(&cluster));
     assert_eq!(code(&cluster.call(1, remove(name(1)))), None);
-    cluster.run_for(Duration::from_secs(10));
-    assert!(gives_way(&cluster));
-    cluster.release(0);
-    cluster.start(0);
     cluster.run_until("it serves", |cluster| is_ready(cluster, 0));
     write(&mut cluster, 0, "of its own");
-    cluster.run_for(Duration::from_secs(10));
-    assert!(is_ready(&cluster, 0));
 }
 
-/// The nodes of the old cluster contact this one as their member, and would not stop.
 #[test]
-fn recovered_cluster_serves_on_until_a_majority_of_an_older_release_calls_it() {
+fn the_wait_of_a_founder_does_not_count_as_service() {
     let mut cluster = grown_without_its_bootstrapping_node(320);
-    let old = cluster.node(1).status(cluster.now);
-    let itself = cluster.settings(0).introduction.clone();
-    let member = old.members.iter().find(|member| member.name == itself.name);
-    let mut alone = member.expect("it is a member still").clone();
-    alone.identity = itself.identity;
-    let buried = old.members.iter().map(|member| Tombstone {
-        identity: member.identity,
-        name: member.name.clone(),
-    });
-    let recovered = Membership {
-        removed: buried.collect(),
-        ..Membership::of(ClusterId(99), vec![alone])
-    };
-    cluster.make_log(0, &recovered);
-    cluster.set_old_builds(&[1, 2]);
-    cluster.kill(2);
+    (1..3).for_each(|machine| cluster.kill(machine));
     cluster.start(0);
-    cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
-    cluster.run_for(Duration::from_secs(20));
-    assert!(is_ready(&cluster, 0));
-    write(&mut cluster, 0, "after");
-    cluster.start(2);
-    cluster.run_until("it gives way", |cluster| !is_ready(cluster, 0));
+    cluster.run_for(Duration::from_secs(3540));
+    cluster.start(1);
+    cluster.run_for(Duration::from_secs(120));
+    assert!(waits(&cluster));
 }
 
 #[test]
-fn old_cluster_of_one_gives_way_to_a_majority_alone() {
+fn cluster_of_one_that_has_served_for_an_hour_only_warns() {
     let mut cluster = grown_without_its_bootstrapping_node(330);
     cluster.run_until("another leads", |cluster| cluster.leader().is_some());
     (1..3).for_each(|machine| cluster.kill(machine));
     cluster.start(0);
     cluster.run_for(Duration::from_secs(3700));
     write(&mut cluster, 0, "production");
-    // A forgotten node returns.
-    cluster.start(1);
+    (1..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(Duration::from_secs(30));
-    assert!(is_ready(&cluster, 0));
-    // A second one returns, so the old cluster is available too.
-    cluster.start(2);
-    cluster.run_until("it gives way", gives_way);
+    assert!(cluster.all_ready());
+    assert_eq!(
+        cluster.node(0).warnings(cluster.now)[0].kind,
+        WarningKind::OtherCluster
+    );
 }
 
 #[test]

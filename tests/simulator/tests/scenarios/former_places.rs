@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::cluster::{Cluster, Moves, address, config, name};
+use super::fencing::{is_fenced, site};
 use super::members::{add, joiner, remove, transfer};
-use super::rivals::{give_names, has_stopped, site};
 use super::standing::{WHILE, has, is_ready, list, move_node3, problem, wait_for, write};
 
 /// Runs a restore of the cluster, or an unrelated one, alone on the third machine.
@@ -46,7 +46,7 @@ fn r110_a_new_member_ignores_the_machine_of_a_removed_founder() {
             cluster.set_apart(&[]);
         }
         cluster.run_for(WHILE);
-        assert!(!has_stopped(&cluster, 3) && has(&mut cluster, 2, "other"));
+        assert!(!is_fenced(&cluster, 3) && has(&mut cluster, 2, "other"));
         assert!(is_ready(&cluster, 3));
         let warnings = |machine| cluster.node(machine).warnings(cluster.now);
         let mut all = [2, 3].into_iter().flat_map(warnings);
@@ -153,38 +153,6 @@ fn r108_a_member_that_has_missed_a_move_back_accepts_an_older_release() {
     cluster.start(1);
     wait_for(&mut cluster, [1, 2]);
     assert!(has(&mut cluster, 1, "late"));
-}
-
-#[test]
-fn r110_a_move_is_a_later_decision_than_the_release_of_a_drill() {
-    let mut cluster = site(3, 4, 47);
-    let backup = cluster.remains(0).membership;
-    give_names(&mut cluster, [4, 5, 3]);
-    cluster.restore_from(4, Some(1), &backup);
-    (3..6).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 3..6);
-    write(&mut cluster, 4, "drill");
-    cluster.run_for(WHILE);
-    // Production takes a machine of the drill, which stops, and leaves it again.
-    cluster.kill(3);
-    let drill = cluster.files(3);
-    for (from, to) in [(2, 3), (3, 6)] {
-        move_node(&mut cluster, from, to);
-        cluster.run_for(WHILE);
-    }
-    assert!(has_stopped(&cluster, 4) && has_stopped(&cluster, 5));
-    cluster.put_files(3, drill);
-    (4..6).for_each(|machine| cluster.release(machine));
-    give_names(&mut cluster, [4, 5, 3]);
-    (3..6).for_each(|machine| cluster.start(machine));
-    cluster.run_for(WHILE * 2);
-    assert!(has(&mut cluster, 4, "drill"));
-
-    cluster.kill(5);
-    move_node(&mut cluster, 1, 5);
-    cluster.run_for(WHILE);
-    assert!([0, 5, 6].into_iter().all(|machine| is_ready(&cluster, machine)));
-    assert!(has_stopped(&cluster, 3) && has_stopped(&cluster, 4));
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_protocol::Consistency;
 
-use super::cluster::{Cluster, Moves, address, code, config, found, get, name, put};
+use super::cluster::{Cluster, Moves, address, code, config, found, get, name};
 use super::members::{add, is_ready, joiner, remove, voters, why_not_ready, write};
 use raftkv_core::internal::{FOUNDING_WAIT, ReplicaSettings};
-use raftkv_core::replica::{LogEvent, NodeConfig};
+use raftkv_core::replica::{LogEvent, NodeConfig, WarningKind};
 
 const BACKUP: Option<u64> = Some(7);
 const A_WHILE: Duration = Duration::from_secs(10);
@@ -56,6 +56,13 @@ fn has(cluster: &mut Cluster, machine: usize, key: &str) -> bool {
     found(&cluster.call(machine, get(key, Consistency::Linearizable))).is_some()
 }
 
+fn warns_of_another_cluster(cluster: &Cluster, machine: usize) -> bool {
+    let warnings = cluster.node(machine).warnings(cluster.now);
+    warnings
+        .iter()
+        .any(|warning| warning.kind == WarningKind::OtherCluster)
+}
+
 #[test]
 fn one_node_founds_a_cluster_within_a_second() {
     let mut cluster = Cluster::new(vec![config(1, &[])], 1);
@@ -101,7 +108,7 @@ fn former_members_of_any_founder_must_answer_that_they_are_empty() {
 }
 
 #[test]
-fn a_second_cluster_of_two_stops_when_it_hears_the_first() {
+fn a_second_cluster_of_two_warns_when_it_hears_the_first() {
     let mut cluster = grown(2, 5, 11);
     (0..2).for_each(|machine| cluster.wipe(machine));
     (2..5).for_each(|machine| cluster.isolate(machine));
@@ -111,13 +118,9 @@ fn a_second_cluster_of_two_stops_when_it_hears_the_first() {
     (2..5).for_each(|machine| cluster.rejoin(machine));
     cluster.run_for(Duration::from_millis(200));
     for machine in 0..2 {
-        assert_eq!(
-            code(&cluster.call(machine, put("k", "v"))),
-            Some(ErrorCode::NotServing)
-        );
-        assert!(!cluster.is_superseded(machine));
+        assert!(has(&mut cluster, machine, "new") && warns_of_another_cluster(&cluster, machine));
     }
-    // The operator follows the advice, for one node after the other.
+    // The operator keeps the first cluster, and lets one node after the other rejoin it.
     for machine in 0..2 {
         cluster.wipe(machine);
         let mut flags = joiner(machine + 1, 3);
@@ -141,23 +144,13 @@ fn a_removed_node_that_still_runs_stops_no_new_cluster() {
 }
 
 #[test]
-fn a_restored_node_without_peers_serves_only_beside_a_minority() {
+fn a_restored_node_without_peers_serves_beside_the_cluster_that_lists_it() {
     let mut cluster = grown(1, 3, 13);
     cluster.restore(0, BACKUP);
     start(&mut cluster, 0, &[]);
-    for _ in 0..100 {
-        assert_eq!(code(&cluster.call(0, put("k", "v"))), Some(ErrorCode::NotServing));
-        cluster.run_for(Duration::from_millis(20));
-    }
-    assert!(why_not_ready(&cluster, 0).contains("both could accept writes"));
-    assert!(!cluster.is_superseded(0));
-    cluster.wipe(1);
-    start(&mut cluster, 1, &[]);
-    cluster.release(0);
-    start(&mut cluster, 0, &[]);
-    cluster.run_until("it serves", |cluster| is_ready(cluster, 0));
     cluster.run_for(A_WHILE);
-    assert!(has(&mut cluster, 0, "backup"));
+    assert!(has(&mut cluster, 0, "backup") && has(&mut cluster, 1, "old"));
+    assert!((0..3).all(|machine| warns_of_another_cluster(&cluster, machine)));
 }
 
 /// The flags of a restored node with `--initial-cluster-state existing`.

@@ -2,17 +2,11 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, address};
-use super::rivals::{give_names, has_stopped, recovered, recovered_with_new_members};
-use super::standing::{WHILE, damage, has, list, problem, site_with, wait_for, write};
+use raftkv_protocol::Request;
 
-/// Gives a machine `--join` instead of `--peers`.
-fn join_through(cluster: &mut Cluster, machine: usize, other: usize) {
-    list(cluster, machine, &[]);
-    let mut flags = cluster.settings(machine).clone();
-    flags.join = Some(address(other + 1));
-    cluster.reconfigure(machine, flags);
-}
+use super::cluster::{Cluster, config};
+use super::fencing::{give_names, is_fenced, join_through, recovered, recovered_with_new_members};
+use super::standing::{WHILE, damage, has, list, problem, wait_for, write};
 
 #[test]
 fn r110_an_empty_node_waits_for_the_cluster_of_its_flags() {
@@ -75,7 +69,12 @@ fn an_empty_node_rejoins_if_its_cluster_has_left_all_addresses_of_its_flags() {
         (true, true, 2),
         (false, true, 2),
     ] {
-        let mut cluster = site_with(3, 4, 42, is_recorded);
+        let mut cluster = Cluster::new((1..=7).map(|number| config(number, &[1, 2, 3])).collect(), 42);
+        // A cluster that an old release has founded stays at version 1 until the raise.
+        cluster.set_old_builds(if is_recorded { &[] } else { &[0] });
+        (0..3).for_each(|machine| cluster.start(machine));
+        wait_for(&mut cluster, 0..3);
+        cluster.set_old_builds(&[]);
         let mut machines = [0, 1, 2];
         let mut flags = cluster.settings(0).clone();
         for _ in 0..rounds {
@@ -95,6 +94,7 @@ fn an_empty_node_rejoins_if_its_cluster_has_left_all_addresses_of_its_flags() {
                 cluster.run_for(WHILE);
             }
         }
+        cluster.call(0, Request::RaiseClusterVersion).outcome.unwrap();
         write(&mut cluster, 0, "kept");
         cluster.reconfigure(0, flags);
         cluster.wipe(0);
@@ -116,11 +116,11 @@ fn an_empty_member_of_a_successor_learns_of_its_place_by_asking() {
 }
 
 #[test]
-fn a_stopped_node_of_the_predecessor_holds_up_no_rejoin() {
+fn a_fenced_node_of_the_predecessor_holds_up_no_rejoin() {
     let mut cluster = recovered_with_new_members(23);
     write(&mut cluster, 0, "new");
     cluster.start(1);
-    cluster.run_until("it gives way", |cluster| has_stopped(cluster, 1));
+    cluster.run_until("it is fenced", |cluster| is_fenced(cluster, 1));
     cluster.wipe(0);
     cluster.start(0);
     wait_for(&mut cluster, [0]);
@@ -146,11 +146,11 @@ fn r110_an_empty_member_of_a_successor_does_not_join_the_predecessor() {
         cluster.start(machine);
         cluster.run_for(WHILE);
     }
-    assert!(has(&mut cluster, 0, "new") && has_stopped(&cluster, 1) && has_stopped(&cluster, 2));
+    assert!(has(&mut cluster, 0, "new") && is_fenced(&cluster, 1) && is_fenced(&cluster, 2));
 }
 
 #[test]
-fn an_empty_node_says_that_the_cluster_of_its_peers_has_stopped() {
+fn an_empty_node_says_that_the_cluster_of_its_peers_is_fenced() {
     let mut cluster = recovered_with_new_members(26);
     write(&mut cluster, 0, "new");
     (1..3).for_each(|machine| cluster.start(machine));
@@ -161,7 +161,7 @@ fn an_empty_node_says_that_the_cluster_of_its_peers_has_stopped() {
     for _ in 0..3 {
         cluster.run_for(WHILE);
         assert!(
-            problem(&cluster, 0).contains("has stopped: follow its status"),
+            problem(&cluster, 0).contains("is fenced: follow its status"),
             "{}",
             problem(&cluster, 0)
         );

@@ -1,4 +1,4 @@
-//! Restored nodes form one cluster, and never serve beside another one.
+//! Restored nodes form one cluster, and begin none beside a peer of another one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -253,7 +253,7 @@ fn a_node_that_has_served_alone_keeps_its_writes_and_the_others_join_it() {
 }
 
 #[test]
-fn nodes_that_have_each_served_stop_and_keep_their_writes() {
+fn nodes_that_have_each_served_warn_and_keep_their_writes() {
     for is_of_a_release in [false, true] {
         let mut cluster = machines(2, 6);
         for machine in 0..2 {
@@ -264,13 +264,11 @@ fn nodes_that_have_each_served_stop_and_keep_their_writes() {
             serve_alone(&mut cluster, machine);
         }
         (0..2).for_each(|machine| restart_with(&mut cluster, machine, config(machine + 1, &[1, 2])));
-        cluster.run_for(Duration::from_secs(3));
-        assert_refuses(&mut cluster, 1, "belongs to another cluster");
-        // Silence does not prove that the other cluster has ended.
-        cluster.isolate(1);
-        cluster.run_for(A_WHILE * 6);
-        assert_refuses(&mut cluster, 0, "belongs to another cluster");
-        cluster.rejoin(1);
+        cluster.run_for(A_WHILE * 2);
+        for machine in 0..2 {
+            assert!(warnings(&cluster, machine).contains(&WarningKind::OtherCluster));
+            assert!(value(&mut cluster, machine, &name(machine + 1).0).is_some());
+        }
         cluster.wipe(0);
         cluster.start(0);
         form(&mut cluster, 2);
@@ -289,9 +287,9 @@ fn a_cluster_with_several_voters_only_warns_of_another_one() {
     assert_refuses(&mut cluster, 2, "belongs to another cluster");
     restart_with(&mut cluster, 2, config(3, &[]));
     cluster.run_for(A_WHILE);
-    assert_refuses(&mut cluster, 2, "both could accept writes");
     write(&mut cluster, 0, "a");
-    assert!((0..3).all(|machine| warnings(&cluster, machine) == [WarningKind::OtherCluster]));
+    assert_eq!(value(&mut cluster, 2, "a"), None);
+    assert!((0..3).all(|machine| warnings(&cluster, machine).contains(&WarningKind::OtherCluster)));
     cluster.kill(2);
     cluster.run_for(A_WHILE * 4);
     assert_eq!(warnings(&cluster, 0), []);

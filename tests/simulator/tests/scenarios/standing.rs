@@ -266,7 +266,7 @@ fn r109_the_node_with_lost_writes_stops_and_the_cluster_names_it() {
         cluster.run_for(Duration::from_secs(3));
         let read = cluster.call(0, get("lost0", Consistency::Stale));
         assert_eq!(code(&read), Some(ErrorCode::NotServing));
-        assert!(problem(&cluster, 0).contains("may have their only copy"));
+        assert!(problem(&cluster, 0).contains("may have the only copy"));
         let warning = &cluster.node(1).warnings(cluster.now)[0];
         assert!(warning.kind == WarningKind::LostWrites && warning.text.contains("node1 still has"));
     }
@@ -317,7 +317,7 @@ fn assert_stops_at_its_return(cluster: &mut Cluster, other: usize, notice: First
     assert!(read.outcome.is_err(), "{read:?}");
     cluster.run_for(Duration::from_secs(3));
     let problem = problem(cluster, 0);
-    assert!(problem.contains("may have their only copy"), "{problem}");
+    assert!(problem.contains("may have the only copy"), "{problem}");
     assert_eq!(
         cluster.node(other).warnings(cluster.now)[0].kind,
         WarningKind::LostWrites
@@ -476,7 +476,7 @@ fn r112_the_advice_names_both_histories_and_empties_no_node() {
     let advice = problem(&cluster, 0);
     assert!(advice.contains("data directories of node1 (entry"), "{advice}");
     assert!(advice.contains(") and node3 (entry"), "{advice}");
-    assert!(problem(&cluster, 1).contains("If it does not, empty no node"));
+    assert!(problem(&cluster, 1).contains("so keep it"));
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn the_same_seed_gives_the_same_trace() {
         let second = run(&scenario, Options::default());
         assert_eq!(first, second, "I22: seed {seed}");
     }
-    let small = || run_story_of(4, Options::default()).expect("this seed has such a world");
+    let small = || run_story_of(4, Options::default());
     assert_eq!(small(), small());
 }
 

@@ -64,15 +64,15 @@ fn a_survivor_becomes_a_new_cluster_with_all_that_was_acknowledged() {
     let members = get(&cluster.url(0, "/v1/members"));
     assert_eq!(members.body["members"].as_array().map(Vec::len), Some(1));
 
-    // The recovered node has accepted a write, so the old majority stops, and never joins it (R110).
+    // The old majority is fenced, and never joins the recovered node (R110).
     cluster.stop(0);
     (0..3).for_each(|k| cluster.start_node(k));
     for k in [1, 2] {
-        eventually("the old node gives way", || {
+        eventually("the old node is fenced", || {
             let reason = get(&cluster.url(k, "/readyz")).body["error"].clone();
             reason
                 .as_str()
-                .is_some_and(|reason| reason.contains("This cluster has stopped"))
+                .is_some_and(|reason| reason.contains("this node is fenced"))
         });
         assert_eq!(cluster.set(k, "beside", "v").status, 503);
     }

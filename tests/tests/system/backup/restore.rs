@@ -176,13 +176,12 @@ fn a_restored_node_does_not_serve_beside_another_cluster_and_every_interface_say
 }
 
 #[test]
-fn a_node_without_peers_stops_beside_the_old_majority_and_shows_in_status_and_metrics() {
+fn a_node_without_peers_serves_beside_the_old_majority_and_shows_in_status_and_metrics() {
     let mut cluster = start_nodes(3);
     let file = backup(&cluster, "noon");
     cluster.restore(0, &file);
     cluster.node_mut(0).remove_flag("--peers");
     cluster.start_node(0);
-    wait_for_refusal(&cluster, 0, "both could accept writes");
     for k in 0..3 {
         eventually("a warning", || {
             status(&cluster, k)["warnings"]
@@ -194,5 +193,29 @@ fn a_node_without_peers_stops_beside_the_old_majority_and_shows_in_status_and_me
             metrics.contains("raftkv_warnings{kind=\"other_cluster\"} 1"),
             "{metrics}"
         );
+        eventually("it serves", || cluster.set(k, "beside", "v").status == 200);
     }
+}
+
+#[test]
+fn a_superseding_restore_waits_for_the_end_of_the_old_leader_and_then_fences_the_old_nodes() {
+    let mut cluster = start_nodes(3);
+    let file = backup(&cluster, "noon");
+    wipe(&mut cluster, 0);
+    eventually("the others have a leader", || {
+        cluster.set(1, "k", "evening").status == 200
+    });
+    let data = cluster.data_directory(0).display().to_string();
+    let flags = ["--id", "n1", "--data-dir", &data, "--supersede"];
+    let printed = raftkv_harness::ok(raftkv_harness::restore(&std::env::temp_dir(), &file, &flags));
+    assert!(printed.contains("It is a superseding cluster"), "{printed}");
+    cluster.node_mut(0).remove_flag("--peers");
+    cluster.start_node(0);
+    wait_for_refusal(&cluster, 0, "still has a leader");
+
+    cluster.stop(2);
+    wait_for_refusal(&cluster, 1, "this node is fenced");
+    cluster.start_node(2);
+    wait_for_refusal(&cluster, 2, "this node is fenced");
+    assert_eq!(cluster.get(0, "k").body["value"], "noon");
 }

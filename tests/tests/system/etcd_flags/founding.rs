@@ -110,7 +110,7 @@ fn the_first_node_of_kubeadm_waits_for_its_former_members_and_rejoins_them() {
 }
 
 #[test]
-fn two_founders_without_their_disks_serve_no_second_cluster() {
+fn two_founders_without_their_disks_rejoin_or_warn_of_their_cluster() {
     let site = Site::new();
     let mut nodes = grown(&site, 2, 5);
     let lose_founders = |nodes: &mut [Node]| {
@@ -127,9 +127,9 @@ fn two_founders_without_their_disks_serve_no_second_cluster() {
     nodes[2..].iter().for_each(Node::resume);
     nodes[..2]
         .iter()
-        .for_each(|node| wait_for_reason(node, "both could accept writes"));
+        .for_each(|node| node.wait_for_warning("other_cluster", "that lists this node"));
 
-    // Beside the running members they rejoin. On an overloaded machine a call can be late, so they may stop again.
+    // Beside the running members they rejoin. On an overloaded machine a call can be late, so they may found a cluster again.
     let has_rejoined = (0..3).any(|_| {
         lose_founders(&mut nodes);
         let before = foundings(&nodes[0]);

@@ -6,7 +6,9 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raftkv_harness::{Deadline, Exit, HttpClient, Kvctl, Node, PortBlock, ok, recover, skip, wait_for};
+use raftkv_harness::{
+    Deadline, Exit, HttpClient, Kvctl, Node, PortBlock, ok, recover, resume, skip, wait_for,
+};
 use tempfile::TempDir;
 
 use super::{GENEROUS, members, node_at, wait_for_voters};
@@ -37,6 +39,12 @@ fn wait_for_reason(node: &Node, expected: &str) {
         Err(why) if why.contains(expected) => Ok(()),
         other => Err(format!("{other:?}")),
     });
+}
+
+/// Waits until the node says that it is fenced, and has stored that.
+fn wait_until_fenced(machine: &Machine) {
+    wait_for_reason(&machine.node, "this node is fenced");
+    raftkv_harness::eventually("the fence is stored", || machine.data.join("stopped").exists());
 }
 
 fn wait_until_ready(node: &Node) {
@@ -241,7 +249,8 @@ impl Site {
             .iter_mut()
             .chain(&mut self.former)
             .for_each(switch_off);
-        ok(recover(&self.members[2].data, &["--new-cluster"]));
+        let printed = ok(recover(&self.members[2].data, &["--new-cluster"]));
+        assert!(printed.contains("It is a superseding cluster"), "{printed}");
         self.members[2].node.remove_flag("--peers");
         self.members[2].node.remove_flag("--join");
         self.members[2].node.start();
@@ -327,6 +336,12 @@ fn the_former_machine_of_a_moved_node_loses_no_write_with_a_lagging_member() {
     site.members[1].node.start();
     site.former[0].node.start();
     wait_for_reason(&site.former[0].node, "n3 has moved to");
+    wait_until_fenced(&site.former[0]);
+    let refused = resume(&site.former[0].data);
+    assert!(
+        refused.code == Some(1) && refused.stderr.contains("kvctl member replace"),
+        "{refused:?}"
+    );
     for member in [0, 2] {
         site.members[member].node.start();
     }
@@ -337,31 +352,139 @@ fn the_former_machine_of_a_moved_node_loses_no_write_with_a_lagging_member() {
 }
 
 #[test]
-fn a_dead_majority_that_returns_stops_until_an_operator_decides() {
+fn a_dead_majority_that_returns_is_fenced_until_it_is_resumed() {
     let Some(mut site) = Site::start(3) else { return };
     site.recover_last();
     site.former.iter_mut().for_each(|former| former.node.start());
-    for former in &site.former {
-        wait_for_reason(&former.node, "This cluster has stopped");
-    }
+    site.former.iter().for_each(wait_until_fenced);
+    let status = site.former[0].node.kvctl().run(&["status"]);
+    let line = status
+        .stdout
+        .lines()
+        .find(|line| line.contains("this node is fenced"));
+    assert!(
+        line.is_some_and(|line| line.contains("fenced voter")),
+        "{status:?}"
+    );
+    assert!(!status.stderr.contains("raftkv recover"), "{status:?}");
+
+    // The cause is still there.
+    ok(resume(&site.former[0].data));
+    wait_until_fenced(&site.former[0]);
     site.write(0);
     site.assert_all_keys();
 
+    // One node runs when it is resumed, and the other does not. Both have been fenced across a restart.
     site.members.iter_mut().for_each(switch_off);
     for former in &mut site.former {
         assert_eq!(former.node.stop(), Exit::Code(0));
         former.node.start();
-        wait_for_reason(&former.node, "delete the file `stopped`");
+        wait_for_reason(&former.node, "`raftkv resume --data-dir DIR`");
     }
-    for former in &mut site.former {
-        assert_eq!(former.node.stop(), Exit::Code(0));
-        std::fs::remove_file(former.data.join("stopped")).expect("the verdict");
-        assert!(former.data.join("rival").exists(), "nothing shows the release");
+    assert_eq!(site.former[1].node.stop(), Exit::Code(0));
+    for former in &site.former {
+        assert!(ok(resume(&former.data)).contains("is no longer fenced"));
     }
-    site.former.iter_mut().for_each(|former| former.node.start());
+    site.former[1].node.start();
     site.former
         .iter()
         .for_each(|former| wait_until_ready(&former.node));
+    assert!(ok(resume(&site.former[0].data)).contains("is not fenced"));
+    let refused = resume(site.directory.path());
+    assert!(
+        refused.stderr.contains("not the data directory of a node"),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn a_machine_that_another_cluster_still_lists_is_added_and_both_serve() {
+    let Some(mut site) = Site::start(3) else { return };
+    let mut production = site.new_machine(9, &[]);
+    production.node.start();
+    wait_until_ready(&production.node);
+    let reused = &mut site.members[2];
+    switch_off(reused);
+    std::fs::remove_dir_all(&reused.data).expect("its directory");
+    reused.node.remove_flag("--peers");
+    reused
+        .node
+        .add_flags(&["--join", &format!("127.0.0.1:{}", production.node.native_port())]);
+    reused.node.start();
+    wait_for_reason(&reused.node, "kvctl member add n3");
+    ok(production
+        .node
+        .kvctl()
+        .run(&["member", "add", "n3", "--timeout", "60s"]));
+    reused
+        .node
+        .wait_for_warning("other_cluster", "remove n3 from that cluster");
+    site.members[0]
+        .node
+        .wait_for_warning("other_cluster", "remove the member n3");
+    wait_for_voters(&production.node, &["n3", "n9"]);
+    site.write(2);
+    site.write(0);
+}
+
+#[test]
+fn a_drill_at_the_address_of_a_member_stops_nothing() {
+    let Some(mut site) = Site::start(3) else { return };
+    site.write(2);
+    let drill = &mut site.members[2];
+    assert_eq!(drill.node.stop(), Exit::Code(0));
+    let printed = ok(recover(&drill.data, &["--new-cluster", "--drill"]));
+    assert!(printed.contains("It is an independent cluster"), "{printed}");
+    drill.node.remove_flag("--peers");
+    drill.node.start();
+    site.write(2);
+    for member in 0..2 {
+        site.members[member].node.wait_for_warning("other_cluster", "n3");
+        site.write(member);
+    }
+}
+
+#[test]
+fn a_rolled_back_founder_is_fenced_and_the_others_keep_all_writes() {
+    let Some(mut site) = Site::start(1) else { return };
+    site.write(0);
+    let older = site.new_machine(1, &[]);
+    assert_eq!(site.members[0].node.stop(), Exit::Code(0));
+    rsync(&site.members[0], &older);
+    site.members[0].node.start();
+    for number in 2..=3 {
+        let flags = [
+            "--join".to_owned(),
+            format!("127.0.0.1:{}", site.members[0].node.native_port()),
+        ];
+        let mut new = site.new_machine(number, &flags);
+        new.node.start();
+        wait_for_reason(&new.node, "run: kvctl member");
+        ok(site.members[0]
+            .node
+            .kvctl()
+            .run(&["member", "add", new.node.name(), "--timeout", "60s"]));
+        wait_until_ready(&new.node);
+        site.members.push(new);
+    }
+    site.write(1);
+
+    // The copy elects itself while the others cannot answer.
+    let mut founder = site.members.remove(0);
+    switch_off(&mut founder);
+    site.write(0);
+    site.members.iter().for_each(|member| member.node.pause());
+    std::fs::remove_dir_all(&founder.data).expect("its directory");
+    rsync(&older, &founder);
+    founder.node.start();
+    wait_until_ready(&founder.node);
+    site.members.iter().for_each(|member| member.node.resume());
+    wait_until_fenced(&founder);
+    site.members[0]
+        .node
+        .wait_for_warning("lost_writes", "n1 still has");
+    site.write(1);
+    site.assert_all_keys();
 }
 
 #[test]

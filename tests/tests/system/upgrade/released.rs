@@ -8,14 +8,23 @@ use std::path::Path;
 use std::process::Command;
 
 use raftkv_client::ClusterVersion;
-use raftkv_harness::{Cluster, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, ok, restore};
+use raftkv_harness::{
+    Cluster, Deadline, Exit, Kvctl, Node, NodeFlags, PortBlock, eventually, ok, restore, resume,
+};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::backup::login_key::{forge, is_valid, log_in, stored};
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 5] = [FIRST, WITH_AUTHORS, WITH_USERS, WITH_LIMITS, WITH_QUOTAS];
+const RELEASED: [&str; 6] = [
+    FIRST,
+    WITH_AUTHORS,
+    WITH_USERS,
+    WITH_LIMITS,
+    WITH_QUOTAS,
+    WITH_BOUNDS,
+];
 
 const FIRST: &str = "57e2480";
 
@@ -31,6 +40,9 @@ const WITH_LIMITS: &str = "9ee599e";
 /// The first release with cluster version 4. Its archive has receipts, quotas and a continuous backup.
 const WITH_QUOTAS: &str = "45f4f0d";
 
+/// The first release with cluster version 5. A second archive has a node that it has stopped.
+const WITH_BOUNDS: &str = "9ef964f";
+
 const READY_SECONDS: u64 = 60;
 
 /// The unpacked files of a released version.
@@ -40,16 +52,21 @@ struct Released {
     ports: PortBlock,
 }
 
+fn unpack(name: &str) -> TempDir {
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{name}.tar.gz"));
+    let directory = tempfile::tempdir().expect("a directory for the files");
+    let unpacked = Command::new("tar")
+        .arg("xzf")
+        .arg(archive)
+        .current_dir(directory.path())
+        .status();
+    assert!(unpacked.expect("tar runs").success());
+    directory
+}
+
 impl Released {
     fn unpack(commit: &str) -> Released {
-        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{commit}.tar.gz"));
-        let directory = tempfile::tempdir().expect("a directory for the files");
-        let unpacked = Command::new("tar")
-            .arg("xzf")
-            .arg(archive)
-            .current_dir(directory.path())
-            .status();
-        assert!(unpacked.expect("tar runs").success());
+        let directory = unpack(commit);
         let facts = fs::read(directory.path().join("facts.json")).expect("facts.json is there");
         Released {
             directory,
@@ -142,6 +159,7 @@ fn cluster_version(node: &Node) -> Value {
 /// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
 fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
     let version = match commit {
+        WITH_BOUNDS => ClusterVersion::V5,
         WITH_QUOTAS => ClusterVersion::V4,
         WITH_LIMITS => ClusterVersion::V3,
         WITH_USERS => ClusterVersion::V2,
@@ -184,7 +202,9 @@ fn assert_same_state(node: &Node, released: &Released) {
     let lease = released.facts["lease"].as_str().expect("the id of a lease");
     let lease = node.http().get_path(&format!("/v1/leases/{lease}"));
     assert_eq!(lease.expect("an answer").status, 200, "the lease is alive");
+}
 
+fn assert_same_receipt(node: &Node, released: &Released) {
     // The write that this key names was applied by the released version: it is answered, not applied again.
     let repeated = ureq::post(url(node, "/v1/increment"))
         .header("Idempotency-Key", "order-17")
@@ -216,11 +236,50 @@ fn data_directories_of_released_versions_open_whole() {
         let mut revisions = (released.fact("last") + 1..).step_by(2);
         before_and_after_the_raise(commit, released.serve("node"), |node| {
             assert_same_state(node, &released);
+            // From cluster version 5 on, that receipt belongs to a name of the access file. Another test has one of a user.
+            if commit != WITH_BOUNDS {
+                assert_same_receipt(node, &released);
+            }
             if commit != FIRST {
                 assert_same_histories(node, &released);
             }
             assert_eq!(write(node), revisions.next());
         });
+    }
+}
+
+#[test]
+fn a_node_that_release_0_6_has_stopped_stays_fenced_until_it_is_resumed() {
+    // Under 0.6 an operator deleted the file `stopped`, and the file `rival` remained.
+    for is_stopped in [true, false] {
+        let (directory, ports) = (
+            unpack(&format!("{WITH_BOUNDS}-stopped")),
+            PortBlock::take().expect("ports"),
+        );
+        let data = directory.path().join("node");
+        if !is_stopped {
+            fs::remove_file(data.join("stopped")).expect("the archive has it");
+        }
+        let (native_port, http_port) = (ports.port(0), ports.port(1));
+        let flags =
+            format!("--id n1 --listen 127.0.0.1:{native_port} --http 127.0.0.1:{http_port} --data-dir node");
+        let flags = NodeFlags {
+            name: "n1".to_owned(),
+            arguments: flags.split(' ').map(str::to_owned).collect(),
+            http_port,
+            native_port,
+        };
+        let mut node = Node::new(flags, directory.path());
+        node.start();
+        if is_stopped {
+            eventually("it is fenced", || {
+                node.ready()
+                    .is_err_and(|why| why.contains("release 0.6 stopped it") && why.contains("raftkv resume"))
+            });
+            ok(resume(&data));
+        }
+        node.wait_until_ready(Deadline::seconds(READY_SECONDS));
+        assert_eq!(ok(node.kvctl().run(&["get", "kept"])), "yes\n");
     }
 }
 
@@ -254,14 +313,20 @@ fn an_encrypted_backup_of_a_released_version_is_restored_with_its_rate_limit() {
 
 #[test]
 fn quotas_and_receipts_of_a_released_version_keep_their_owner() {
-    let released = Released::unpack(WITH_QUOTAS);
+    [WITH_QUOTAS, WITH_BOUNDS]
+        .into_iter()
+        .for_each(assert_same_owners);
+}
+
+fn assert_same_owners(commit: &str) {
+    let released = Released::unpack(commit);
     let of_alice = |quotas: &str| lines(quotas)[0]["users"][0].take();
     let expected = of_alice(&released.read("quotas.json"));
     assert_eq!(
         (&expected["name"], &expected["leases"]),
         (&"alice".into(), &1.into())
     );
-    before_and_after_the_raise(WITH_QUOTAS, released.serve("node"), |node| {
+    before_and_after_the_raise(commit, released.serve("node"), |node| {
         let quotas = ok(node.kvctl().run(&["quota", "list", "-o", "json"]));
         assert_same_records(&[of_alice(&quotas)], std::slice::from_ref(&expected));
 
@@ -283,7 +348,12 @@ fn quotas_and_receipts_of_a_released_version_keep_their_owner() {
 
 #[test]
 fn a_continuous_backup_of_a_released_version_is_restored_at_each_revision() {
-    let released = Released::unpack(WITH_QUOTAS);
+    for commit in [WITH_QUOTAS, WITH_BOUNDS] {
+        restore_each_revision(&Released::unpack(commit));
+    }
+}
+
+fn restore_each_revision(released: &Released) {
     let directory = released.directory.path();
     let path = |name: &str| directory.join(name).to_string_lossy().into_owned();
     let archive = |arguments: &[&str]| {
@@ -410,6 +480,7 @@ fn a_migration_into_an_upgraded_cluster_needs_the_raise() {
         "{refused:?}"
     );
     assert_same_state(&node, &released);
+    assert_same_receipt(&node, &released);
     ok(node.kvctl().run(&["cluster-version", "raise"]));
     ok(migrate());
     assert_eq!(ok(node.kvctl().run(&["get", "moved/a"])), "1\n");

@@ -5,7 +5,6 @@ use raftkv_raft::simulation::mark;
 use raftkv_raft::{EntryId, EntryKind, Envelope, Ready, RoleName, Time, Transition};
 
 use super::Formed;
-use crate::replica::peers::standing::member::WriteCounters;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::translate;
 use crate::replica::{LogEvent, Output};
@@ -69,6 +68,8 @@ impl Formed {
                 self.writes.end_cut_by(&self.core, term, noop, out);
                 self.core.clock.start(now);
                 self.core.promises.noop = Some(EntryId { term, index: noop });
+                // A node with another history needs the announcement of this leader to decide who is wrong (R109).
+                self.core.presences.tell_now();
                 self.leader_changed(now);
             }
             // Proposed writes keep waiting: they may still commit under another leader (R31).
@@ -149,7 +150,7 @@ impl Formed {
             {
                 out.push(Output::Record(events));
             }
-            let (before, event_bytes) = (WriteCounters::of(&self.core.store), self.core.store.event_bytes());
+            let event_bytes = self.core.store.event_bytes();
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 let index = entry.id.index;
                 if self.skip_unanswered_read() {
@@ -162,10 +163,6 @@ impl Formed {
             };
             let (id, size_bytes) = (entry.id, entry.size_bytes());
             self.commit_writes.note_applied(entry);
-            self.peers
-                .member
-                .restoring
-                .note_applied(entry, before, WriteCounters::of(&self.core.store));
             self.unapplied.pop_front();
             self.flushes.note_events(
                 self.core.store.event_bytes().wrapping_sub(event_bytes),
@@ -183,9 +180,6 @@ impl Formed {
         self.core.clock.applied(last, self.core.store.log_time_us(), now);
         if let Some(events) = self.core.store.take_events() {
             out.push(Output::Record(events));
-        }
-        if let Some(origin) = self.peers.member.restoring.move_origin() {
-            out.push(Output::RecordOrigin(origin));
         }
         self.flushes.batch_applied(&self.core, out);
         self.core.raft.applied(last);

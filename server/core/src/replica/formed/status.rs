@@ -164,6 +164,8 @@ fn leader(core: &Core, now: Time) -> Option<NodeName> {
 
 fn role(core: &Core) -> RoleName {
     match core.raft.role() {
+        // A fenced voter is still a voter of its cluster, and counts for the quorum.
+        _ if core.presences.fence().is_some() && core.is_voter() => RoleName::Follower,
         _ if core.presences.is_out() => RoleName::Learner,
         raft::RoleName::Leader => RoleName::Leader,
         raft::RoleName::PreCandidate | raft::RoleName::Candidate => RoleName::Candidate,

@@ -1,7 +1,6 @@
 //! The value from which a replica is made.
 
 use raftkv_protocol::Revision;
-use raftkv_protocol::internal::Release;
 use raftkv_raft::{RestoreError, Time};
 
 use super::{Phase, Replica};
@@ -17,7 +16,7 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 use crate::replica::shared::warnings::Reported;
 use crate::replica::types::config::ReplicaSettings;
-use crate::replica::types::stop::{Defeat, Stop};
+use crate::replica::types::fence::Fence;
 use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Restored};
 use raftkv_raft::simulation::{mark, mutant};
 
@@ -43,10 +42,8 @@ pub struct Found {
     pub origin: Option<Origin>,
     /// The damage for which the node starts without its log, or with a new one.
     pub loss: Option<DataLoss>,
-    /// The verdict that an earlier process has stored.
-    pub stop: Option<Stop>,
-    /// The cluster to which an earlier process has given way.
-    pub defeat: Option<Defeat>,
+    /// The fence that an earlier process has stored.
+    pub fence: Option<Fence>,
     /// What it remembers about damage to the state.
     pub damage: DamageRecord,
     /// Whether this process has just mended that state.
@@ -122,17 +119,14 @@ impl Replica {
                     formed.discarding.history_discarded(cause, *oldest_kept);
                 }
                 let cluster = formed.core.members.current().cluster;
-                if let Some(stop) = found
-                    .stop
-                    .filter(|stop| stop.cluster == cluster && !mutant("stop_forgotten_at_restart"))
+                if let Some(fence) = found
+                    .fence
+                    .filter(|fence| fence.cluster == cluster && !mutant("fence_forgotten_at_restart"))
                 {
                     self.out.log_event(LogEvent::SetAside {
-                        reason: stop.explanation.clone(),
+                        reason: fence.explanation.clone(),
                     });
-                    formed.core.presences.part = Part::Stopped(stop);
-                } else if let Some(defeat) = found.defeat.filter(|defeat| defeat.cluster == cluster) {
-                    let (rival, stopped_us) = (defeat.rival, defeat.at_us);
-                    formed.core.presences.released = Some(Release { rival, stopped_us });
+                    formed.core.presences.part = Part::Fenced(fence);
                 }
                 if let Some(origin) = found.origin {
                     formed.set_origin(now, origin);

@@ -59,12 +59,8 @@ impl Peers {
             self.check_quorum(core, now, &membership.configuration())?;
         }
         let mut roster = roster.following(core.members.current(), membership);
-        if let Some(now_us) = core
-            .clock
-            .own_wall_us(now)
-            .filter(|_| version > ClusterVersion::V1)
-        {
-            roster.date_places(core.members.current(), membership, now_us);
+        if version > ClusterVersion::V1 {
+            roster.note_left_addresses(core.members.current(), membership);
         }
         assert!(
             version >= core.members.version(),

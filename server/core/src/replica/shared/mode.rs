@@ -7,7 +7,7 @@
 //! | `Unformed` | no | no | with a bootstrap or an admission |
 //! | `Diverged` | yes | yes | never |
 //! | `Damaged` | yes | no | with a copy of another member's state |
-//! | `Suspended` | no | yes | when a member confirms the node, or an operator deletes the file `stopped`; never after a removal |
+//! | `Suspended` | no | yes | when a member confirms the node, or after `raftkv resume`; never after a removal |
 //! | `Restoring` | yes | yes | when a second node votes |
 //!
 //! Several can hold at once. Then each takes away what it takes alone, and the first one is reported.

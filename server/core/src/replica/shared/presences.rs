@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::internal::Release;
 use raftkv_protocol::{Address, Introduction, NodeId};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::members::is_only_voter;
 use crate::membership::Membership;
-use crate::replica::types::stop::Stop;
+use crate::replica::types::fence::Fence;
 
 /// Maximum number of remembered addresses, which exceeds the size of any cluster.
 pub(crate) const MAX_ADDRESSES: usize = 256;
@@ -31,8 +30,8 @@ pub(crate) enum Part {
         original: Address,
     },
     Removed,
-    Stopped(Stop),
-    /// This restored cluster of one waits for its peers.
+    Fenced(Fence),
+    /// This cluster of one waits: for its peers after a restore, or while another cluster lists its founder.
     Waits {
         explanation: String,
     },
@@ -64,8 +63,6 @@ pub(crate) struct Contender {
 pub(crate) struct Presences {
     pub(crate) incarnation: u64,
     pub(crate) part: Part,
-    /// The last stop of this node, if an operator has ended it.
-    pub(crate) released: Option<Release>,
     /// Whether requests wait until a restored cluster has a second voter.
     pub(crate) awaits_second_voter: bool,
     pub(crate) next_telling: Time,
@@ -87,7 +84,6 @@ impl Presences {
         Presences {
             incarnation,
             part: if asks { Part::Asks } else { Part::Takes },
-            released: None,
             awaits_second_voter: false,
             next_telling: now,
             start_without_leader: Some(now),
@@ -100,7 +96,7 @@ impl Presences {
     /// Returns whether this node is permanently outside of its cluster, and thus knows neither leader nor
     /// members.
     pub(crate) fn is_out(&self) -> bool {
-        self.is_removed() || self.has_given_way()
+        self.is_removed() || self.is_fenced_or_waiting()
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -168,7 +164,7 @@ impl Presences {
         })
     }
 
-    /// Stays out of consensus while a restored node has an obstacle. Returns whether that one is new.
+    /// Stays out of consensus while a cluster of one has an obstacle. Returns whether that one is new.
     pub(crate) fn wait(&mut self, explanation: String) -> bool {
         let part = Part::Waits { explanation };
         let is_new = self.part != part;
@@ -179,13 +175,13 @@ impl Presences {
         is_new
     }
 
-    pub(crate) fn has_given_way(&self) -> bool {
-        matches!(self.part, Part::Waits { .. } | Part::Stopped(_))
+    pub(crate) fn is_fenced_or_waiting(&self) -> bool {
+        matches!(self.part, Part::Waits { .. } | Part::Fenced(_))
     }
 
-    pub(crate) fn stop(&self) -> Option<&Stop> {
+    pub(crate) fn fence(&self) -> Option<&Fence> {
         match &self.part {
-            Part::Stopped(stop) => Some(stop),
+            Part::Fenced(fence) => Some(fence),
             _ => None,
         }
     }
@@ -215,7 +211,7 @@ impl Presences {
                  start it with the printed settings"
                     .to_owned(),
             ),
-            Part::Waits { explanation } | Part::Stopped(Stop { explanation, .. }) => Some(explanation.clone()),
+            Part::Waits { explanation } | Part::Fenced(Fence { explanation, .. }) => Some(explanation.clone()),
         }
     }
 }

@@ -61,7 +61,10 @@ impl Core {
 
     /// The leader to which a refused client can turn.
     pub(crate) fn leader_hint(&self) -> Option<LeaderHint> {
-        let leader = self.raft.leader().filter(|_| !self.presences.has_given_way());
+        let leader = self
+            .raft
+            .leader()
+            .filter(|_| !self.presences.is_fenced_or_waiting());
         self.members.hint(leader)
     }
 

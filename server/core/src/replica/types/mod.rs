@@ -16,10 +16,10 @@
 pub(super) mod carried;
 pub(super) mod config;
 pub(super) mod damage_record;
+pub(super) mod fence;
 pub(super) mod log_event;
 pub(super) mod mend;
 pub(super) mod origin;
 pub(super) mod output;
 pub(super) mod quarantine;
 pub(super) mod restart;
-pub(super) mod stop;

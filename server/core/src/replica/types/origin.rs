@@ -1,6 +1,6 @@
 //! The origin of a restored or recovered data directory.
 
-use raftkv_protocol::{ClusterId, Revision};
+use raftkv_protocol::ClusterId;
 use raftkv_raft::Index;
 
 /// The restore or recovery that has created a data directory; see [`crate::data_directory::origin`].
@@ -13,8 +13,6 @@ pub struct Origin {
     pub last: Index,
     /// Hash of the restored file; `None` after a recovery, whose data no other node has.
     pub backup: Option<u64>,
-    /// The last revision without a write of this cluster; `None`: a release up to 0.5 has created the directory.
-    pub(crate) revision: Option<Revision>,
 }
 
 impl Origin {

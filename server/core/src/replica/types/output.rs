@@ -7,12 +7,10 @@ use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, Failure, NodeId, PeerMessage, Request, Response, Revision};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write};
 
+use super::fence::Fence;
 use super::restart::Restart;
-use super::stop::{Defeat, Stop};
 use crate::membership::Membership;
-use crate::replica::{
-    DamageRecord, LogEvent, LookupNumber, Origin, Quarantine, SnapshotNumber, Token, WatchBegin,
-};
+use crate::replica::{DamageRecord, LogEvent, LookupNumber, Quarantine, SnapshotNumber, Token, WatchBegin};
 use crate::store::history::EventBlock;
 use crate::store::{
     ImmutableMemtable, MemtableNumber, PageJob, PageNumber, ScanWanted, ScrubJob, StoreNumber,
@@ -137,12 +135,8 @@ pub enum Output {
     Mend(Box<super::mend::MendJob>),
     /// Try a handshake with a silent member; answered by `Input::ProbeAnswered` if it succeeds.
     Probe { member: NodeId, address: Address },
-    /// Store this verdict durably. Nothing waits for it.
-    RecordStop(Box<Stop>),
-    /// Store it durably, after the stop that precedes it.
-    RecordDefeat(Defeat),
-    /// Store this origin durably, before the next write of the log. Nothing waits for it.
-    RecordOrigin(Origin),
+    /// Store this fence durably. Nothing waits for it.
+    RecordFence(Box<Fence>),
     /// Log this line as a warning.
     LogWarning(String),
     /// Stop the node, and open its data directory again. It is given once, as the last output of its batch.

@@ -15,7 +15,7 @@ pub enum Restart {
     Removed,
     /// It was restored and has never served, and a peer has started the cluster.
     Superseded,
-    /// It has founded a cluster without keys, and an older cluster lists it.
+    /// It has founded a cluster without keys, and a quorum of another cluster lists it.
     SecondCluster,
     /// Its files had failed, and pass their checks now.
     Recheck,

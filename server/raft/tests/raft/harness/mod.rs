@@ -529,7 +529,7 @@ impl Group {
         if let Some(node) = self.nodes.get_mut(&envelope.to.0) {
             node.raft.step(now, envelope);
             assert!(
-                !node.raft.has_other_history(),
+                node.raft.rejected_leader().is_none(),
                 "R19: a node has met another history"
             );
         }

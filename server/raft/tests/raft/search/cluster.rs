@@ -131,7 +131,7 @@ impl Cluster {
             "R99: n{slot} has lost nothing"
         );
         assert!(
-            !self.members[slot].raft().has_other_history(),
+            self.members[slot].raft().rejected_leader().is_none(),
             "R19: n{slot} has met another history"
         );
         if let Some(before) = patience {

@@ -10,7 +10,7 @@ use super::damaged::{Found, Node, copy_of, files_in};
 use super::*;
 
 fn salvaged(directory: &Path) -> Result<Report, ServerError> {
-    retried(|| recover_with(directory, LOG, OnDamage::Salvage(&[])))
+    retried(|| recover_with(directory, LOG, OnDamage::Salvage(&[]), Succession::Superseding))
 }
 
 /// Flips a bit in the last copy of `text` among the files with `part` in their paths.
@@ -290,7 +290,7 @@ fn a_salvage_can_be_repeated_after_a_crash_at_any_call_to_the_disk() {
         let copy = copy_of(node.directory.path());
         let ended = retried(|| {
             crash::after(call);
-            recover_with(copy.path(), LOG, OnDamage::Salvage(&[]))
+            recover_with(copy.path(), LOG, OnDamage::Salvage(&[]), Succession::Superseding)
         });
         let calls = crash::never();
         let is_new = |storage: Storage| storage.membership.unwrap().cluster != OLD_CLUSTER;

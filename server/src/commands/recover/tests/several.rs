@@ -8,7 +8,14 @@ use super::*;
 
 fn salvaged(directory: &Path, others: &[&Path]) -> Result<Report, ServerError> {
     let others: Vec<_> = others.iter().map(|other| other.to_path_buf()).collect();
-    retried(|| recover_with(directory, LOG, OnDamage::Salvage(&others)))
+    retried(|| {
+        recover_with(
+            directory,
+            LOG,
+            OnDamage::Salvage(&others),
+            Succession::Superseding,
+        )
+    })
 }
 
 /// A node with 300 keys in one table and one value file, which its log no longer has. Every tenth value is large.

@@ -38,7 +38,7 @@ fn has_held(outcome: &Outcome) -> bool {
 pub(crate) fn replay_seed(seed: u64, arguments: &Arguments) -> Result<bool, String> {
     let Some(profile) = arguments.profile()? else {
         return Ok(replay(&Scenario::from_seed(seed), arguments)
-            && run_story_of(seed, options(arguments)).is_none_or(|outcome| has_held(&outcome)));
+            && has_held(&run_story_of(seed, options(arguments))));
     };
     Ok(match profile.scenario(seed)? {
         Some(scenario) => replay(&scenario, arguments),

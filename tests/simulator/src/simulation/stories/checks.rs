@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_core::membership::Membership;
+use raftkv_core::replica::WarningKind;
 use raftkv_protocol::{Address, ClusterId, Header, Revision};
 
 use super::SECOND;
@@ -130,23 +131,37 @@ impl Site {
         }
     }
 
-    /// Two clusters that hear each other do not both accept writes.
+    /// Checks two clusters that hear each other and both accept writes, because one of them lists a node of the other. That
+    /// node warns. It is neither a founder that is still alone, nor a recovery of the cluster that lists it.
     pub(super) fn check_write(&mut self, slot: usize, cluster: Option<ClusterId>, asked_at: Micros) {
         let (members, checks) = (self.addresses(slot), &mut self.checks);
         checks.written_at.insert(cluster, asked_at);
         if checks.whole_since.is_none() || asked_at < checks.last_fault + GRACE_US {
             return;
         }
-        let rival = checks.writers.iter().find(|(other, (of, theirs))| {
-            *of != cluster && (theirs.contains(&address(slot)) || members.contains(&address(**other)))
+        checks.writers.insert(slot, (cluster, members.clone()));
+        let others = checks.writers.iter().filter(|(_, (of, _))| *of != cluster);
+        let pairs = others.flat_map(|(other, (_, theirs))| {
+            let is_listed = theirs.contains(&address(slot)).then_some((slot, *other));
+            is_listed
+                .into_iter()
+                .chain(members.contains(&address(*other)).then_some((*other, slot)))
         });
-        match rival.map(|(other, _)| other + 1) {
-            Some(other) => {
-                let what =
-                    format!("accepts writes beside the cluster of node{other}, and one lists the other");
-                self.violate("I42", Some(slot), what);
-            }
-            None => drop(checks.writers.insert(slot, (cluster, members))),
+        for (listed, by) in Vec::from_iter(pairs) {
+            let (role, warnings) = (
+                self.hosts[listed].role,
+                self.cluster.node(listed).warnings(self.cluster.now),
+            );
+            let is_founder = role == Role::Member && self.members(listed).len() == 1;
+            let fault = if is_founder || role == Role::Recovered {
+                "accepts writes beside"
+            } else if warnings.iter().all(|one| one.kind != WarningKind::OtherCluster) {
+                "does not warn of"
+            } else {
+                continue;
+            };
+            let what = format!("{fault} the cluster of node{}, which lists it", by + 1);
+            self.violate("I42", Some(listed), what);
         }
     }
 

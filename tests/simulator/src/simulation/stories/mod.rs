@@ -5,16 +5,18 @@
 //! losses.rs       Can nodes that lose their disks found a second cluster?
 //! directories.rs  Can a copy of a directory pass for a move, or the reverse?
 //! former_machines.rs  Can a machine that was left behind win?
+//! neighbours.rs   Does a quorum serve beside other clusters, test restores and a rolled-back copy?
 //! renewals.rs      Does a lease outlive a renewal that no disk has?
 //! script.rs       a fixed order of moves, for a profile
 //! site.rs         the flags of the machines, their client and their operator
-//! checks.rs       the invariants of the first three
+//! checks.rs       the invariants of the first four
 //! ```
 
 mod checks;
 mod directories;
 mod former_machines;
 mod losses;
+mod neighbours;
 mod renewals;
 mod script;
 mod site;
@@ -37,21 +39,22 @@ pub(super) enum Story {
     Losses,
     Directories,
     FormerMachines,
+    Neighbours,
     Renewals,
     Script(FixedMoves),
 }
 
-/// Runs the story of a seed, if it has one.
+/// Runs the story of a seed.
 #[must_use]
-pub fn run_story_of(seed: u64, options: Options) -> Option<Outcome> {
+pub fn run_story_of(seed: u64, options: Options) -> Outcome {
     let story = match seed % 8 {
         0 | 4 => Story::Losses,
         1 => Story::Directories,
         3 | 7 => Story::FormerMachines,
         2 | 6 => Story::Renewals,
-        _ => return None,
+        _ => Story::Neighbours,
     };
-    Some(run_story(&story, seed, options))
+    run_story(&story, seed, options)
 }
 
 pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
@@ -68,6 +71,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
         Story::Losses => (flags, size),
         Story::Directories => (Flags::Manual(3), 3),
         Story::FormerMachines => (Flags::Manual(few.max(3)), few.max(3)),
+        Story::Neighbours => (Flags::Manual(1), neighbours::MACHINES),
         Story::Renewals => (Flags::Manual(few), few),
         Story::Script(script) => (Flags::Manual(script.founders), script.nodes),
     };
@@ -76,6 +80,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
         Story::Losses => losses::story(&mut site, &mut rng),
         Story::Directories => directories::story(&mut site, &mut rng),
         Story::FormerMachines => former_machines::story(&mut site, &mut rng),
+        Story::Neighbours => neighbours::story(&mut site, &mut rng),
         Story::Renewals => renewals::story(&mut site, &mut rng),
         Story::Script(script) => script.play(&mut site, &mut rng),
     });

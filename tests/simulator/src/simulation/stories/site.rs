@@ -10,7 +10,7 @@ use raftkv_core::replica::{Hop, NodeConfig, RetentionConfig, ScrubConfig, Token}
 use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{
     Address, CheckedCommand, ClusterId, Command, Condition, Introduction, Limits, Member, MemberCommand,
-    NodeId, NodeName, Promotion, Request,
+    NodeId, NodeName, Promotion, Request, Response,
 };
 use raftkv_raft::{self as raft, RoleName, Term, Time};
 
@@ -58,6 +58,8 @@ pub(super) enum Role {
     Recovered,
     /// Its cluster was declared dead.
     Buried,
+    /// It is the first of a test restore.
+    Restored,
 }
 
 /// What the operator knows about a machine.
@@ -71,6 +73,15 @@ pub(super) struct Host {
     pub(super) has_left: bool,
     pub(super) role: Role,
     pub(super) killed_at: Micros,
+    /// Its own flags, in place of those of the site.
+    pub(super) flags: Option<OwnFlags>,
+}
+
+/// The machines that `--peers` and `--join` of one node name.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OwnFlags {
+    pub(super) peers: Vec<usize>,
+    pub(super) join: Vec<usize>,
 }
 
 pub(super) struct Site {
@@ -87,6 +98,8 @@ pub(super) struct Site {
     next_request: Micros,
     /// The pending writes, with their machine and their beginning.
     writes: BTreeMap<Token, (usize, Micros)>,
+    /// The request of [`Site::call`], and its answer.
+    call: Option<(Token, Option<Response>)>,
     clusters: BTreeSet<ClusterId>,
 }
 
@@ -94,7 +107,7 @@ pub(super) fn address(slot: usize) -> Address {
     Address::from(format!("10.0.0.{}:7000", slot + 1).as_str())
 }
 
-fn name(slot: usize) -> NodeName {
+pub(super) fn name(slot: usize) -> NodeName {
     NodeName::from(format!("node{}", slot + 1).as_str())
 }
 
@@ -142,6 +155,7 @@ impl Site {
             deployed: flags.founders(),
             next_request: 0,
             writes: BTreeMap::new(),
+            call: None,
             clusters: BTreeSet::new(),
         };
         site.cluster.is_thorough = false;
@@ -221,10 +235,15 @@ impl Site {
             Flags::Kubeadm => (0, slot),
             Flags::Chart(_) => (self.deployed, 0),
         };
-        let join: Vec<_> = (0..joined).map(|other| address(other).to_string()).collect();
+        let flags = self.hosts[slot].flags.clone().unwrap_or_else(|| OwnFlags {
+            peers: (0..listed).collect(),
+            join: (0..joined).collect(),
+        });
+        let join = Vec::from_iter(flags.join.into_iter().map(|other| address(other).to_string()));
         let mut config = config(slot, self.identity(slot));
-        (config.introduction.name, config.introduction.peers) = (name(home), (0..listed).map(peer).collect());
-        config.join = (joined > 0).then(|| join.join(",").as_str().into());
+        (config.introduction.name, config.introduction.peers) =
+            (name(home), flags.peers.into_iter().map(peer).collect());
+        config.join = (!join.is_empty()).then(|| join.join(",").as_str().into());
         config
     }
 
@@ -322,7 +341,7 @@ impl Site {
         }
     }
 
-    fn leaders(&self) -> impl Iterator<Item = (usize, Term)> {
+    pub(super) fn leaders(&self) -> impl Iterator<Item = (usize, Term)> {
         let rafts = (0..self.hosts.len()).filter_map(|slot| Some((slot, self.cluster.raft(slot)?)));
         rafts
             .filter(|(_, raft)| raft.role() == RoleName::Leader)
@@ -336,6 +355,22 @@ impl Site {
     pub(super) fn write(&mut self, command: &Command<'_>) {
         let command = CheckedCommand::new(command, &Limits::default()).expect("it is small");
         self.ask_leaders(&Request::Write(command));
+    }
+
+    /// Sends a request to one node, which does not forward it. `None`: there was no answer within a second.
+    pub(super) fn call(&mut self, slot: usize, request: Request) -> Option<Response> {
+        let token = self
+            .cluster
+            .enqueue(slot, request, Hop::Last, Duration::from_secs(1));
+        self.call = Some((token, None));
+        self.cluster.settle(slot);
+        self.observe();
+        for _ in 0..50 {
+            if matches!(self.call, Some((_, None))) {
+                self.run_for(SECOND / 50);
+            }
+        }
+        self.call.take()?.1
     }
 
     fn ask_leaders(&mut self, request: &Request) {
@@ -354,7 +389,8 @@ impl Site {
     /// Checks what has happened, and restarts the nodes that ask for it.
     fn observe(&mut self) {
         for membership in std::mem::take(&mut self.cluster.founded) {
-            if self.clusters.insert(membership.cluster) {
+            // The first entry of a restored cluster has no founders, and lists the former members as removed.
+            if self.clusters.insert(membership.cluster) && membership.removed.is_empty() {
                 self.check_founding(&membership);
             }
         }
@@ -363,6 +399,9 @@ impl Site {
                 self.note_lease(slot, answer, asked_at);
                 self.check_revision(slot, &response.header);
                 self.check_write(slot, response.header.cluster, asked_at);
+            }
+            if let Some((_, answer)) = self.call.as_mut().filter(|(called, _)| *called == token) {
+                *answer = Some(response);
             }
         }
         for slot in 0..self.hosts.len() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::data_directory::{origin, stop};
+use raftkv_core::data_directory::fence;
 use raftkv_core::internal::{Output, Restart};
 use raftkv_core::replica::{LogEvent, Token};
 use raftkv_protocol::internal::Message;
@@ -145,23 +145,15 @@ impl World {
             Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
             // Handshakes are not simulated, and a probe changes only the text of the status.
             Output::Probe { .. } | Output::LogWarning(_) => {}
-            Output::RecordOrigin(moved) => {
-                self.survives(id, origin::store(&self.machines[id.slot].disk, moved));
+            Output::RecordFence(verdict) if self.script.is_some() => {
+                self.survives(id, fence::store(&self.machines[id.slot].disk, &verdict));
             }
-            Output::RecordStop(verdict) if self.script.is_some() => {
-                self.survives(id, stop::store(&self.machines[id.slot].disk, &verdict));
-            }
-            Output::RecordDefeat(defeat) if self.script.is_some() => {
-                self.survives(id, stop::store_defeat(&self.machines[id.slot].disk, defeat));
-            }
-            // It follows a stop, which has been judged.
-            Output::RecordDefeat(_) => {}
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
             // A recovery has left these machines behind, and the world does not start them again as they are.
-            Output::RecordStop(_) if self.machines[id.slot].is_left_out => {}
-            Output::RecordStop(stop) => {
-                let what = format!("stops although it has no rival: {}", stop.explanation);
+            Output::RecordFence(_) if self.machines[id.slot].is_left_out => {}
+            Output::RecordFence(fence) => {
+                let what = format!("is fenced without a cause: {}", fence.explanation);
                 self.observer.violate("I37", Some(id.slot), what);
             }
             Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),

@@ -13,6 +13,7 @@ use raftkv_client::connection::ConnectionError;
 use raftkv_client::{
     Client, ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
 };
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, NodeName, RejectionCode};
 use serde_json::{Value, json};
 
@@ -276,6 +277,11 @@ fn is_copy(status: &NodeStatus) -> bool {
     !status.ready && reason.contains("is a copy of the other")
 }
 
+fn is_fenced(status: &NodeStatus) -> bool {
+    let reason = status.not_ready_because.as_deref();
+    reason.is_some_and(|reason| Reason::Fenced.is_stated_by(reason))
+}
+
 /// Returns the addresses of members that have neither answered nor been asked.
 fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]) -> Vec<String> {
     let answered: BTreeSet<String> = found
@@ -326,7 +332,14 @@ fn once_per_node(found: Vec<Found>) -> Vec<Found> {
         found.into_iter().partition(|found| found.outcome.is_ok());
     let node = |found: &Found| {
         let status = found.outcome.as_ref().ok();
-        status.map(|status| (status.name.clone(), status.cluster, is_copy(status)))
+        status.map(|status| {
+            (
+                status.name.clone(),
+                status.cluster,
+                is_copy(status),
+                is_fenced(status),
+            )
+        })
     };
     answered.sort_by_key(node);
     answered.dedup_by_key(|found| node(found));
@@ -374,11 +387,11 @@ fn why(error: &Error) -> String {
     }
 }
 
-/// Reports whether a voter answers, and no node knows a leader. The line of a new, restored or suspended node has
+/// Reports whether a voter answers, and no node knows a leader. The line of a new, restored, suspended or fenced node has
 /// better advice than a recovery.
 fn lacks_majority(nodes: &[Found]) -> bool {
     let answered = || nodes.iter().filter_map(|node| node.outcome.as_ref().ok());
-    answered().any(|status| status.role != RoleName::Learner)
+    answered().any(|status| status.role != RoleName::Learner && !is_fenced(status))
         && answered().all(|status| status.leader.is_none())
 }
 
@@ -395,7 +408,7 @@ fn text(nodes: &[Found], cluster: Option<ClusterId>, is_narrow: bool) -> String 
         .map(|node| match &node.outcome {
             Ok(status) => vec![
                 status.name.to_string(),
-                role(status.role).to_owned(),
+                shown_role(status).to_owned(),
                 node.address.clone(),
                 format!("term {}", status.term),
                 format!("revision {}", status.revision),
@@ -444,7 +457,7 @@ fn table(nodes: &[Found], cluster: Option<ClusterId>) -> Vec<u8> {
         table.push(match &node.outcome {
             Ok(status) => vec![
                 status.name.to_string(),
-                role(status.role).to_owned(),
+                shown_role(status).to_owned(),
                 node.address.clone(),
                 status.term.to_string(),
                 status.revision.to_string(),
@@ -564,6 +577,15 @@ pub(crate) fn member_json(member: &Member) -> Value {
         "http": member.http.as_ref().map(ToString::to_string),
         "voter": member.voter,
     })
+}
+
+/// The role for people. JSON has only the released names, in which a fenced voter is a follower.
+fn shown_role(status: &NodeStatus) -> &'static str {
+    match (is_fenced(status), status.role) {
+        (true, RoleName::Learner) => "fenced learner",
+        (true, _) => "fenced voter",
+        (false, other) => role(other),
+    }
 }
 
 fn role(role: RoleName) -> &'static str {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_protocol::internal::{Condition, StopCause};
+use raftkv_protocol::internal::{Condition, FenceCause};
 use raftkv_protocol::{Address, ClusterId, Member, NodeId};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;
@@ -74,7 +74,7 @@ impl<'a> Census<'a> {
             });
             planted!("damaged_files_count_as_empty" => let source = source.filter(|_| is_intact));
             let best = match account.map(|account| account.condition) {
-                Some(Condition::Stopped(StopCause::OtherHistory)) => &mut census.other_history,
+                Some(Condition::Fenced(FenceCause::OtherHistory)) => &mut census.other_history,
                 _ => &mut census.fullest,
             };
             *best = source.max(*best);
@@ -118,7 +118,7 @@ impl<'a> Census<'a> {
                 format!("{} (entry {}{flag})", holder.name, holder.last.1)
             });
             return format!(
-                "run `server recover --new-cluster` on copies of the data directories of {one} and {other}, compare their keys, \
+                "run `server recover --new-cluster --drill` on copies of the data directories of {one} and {other}, compare their keys, \
                  and continue with one: each history can have writes that the other lacks, so keep all directories"
             );
         }

@@ -19,8 +19,8 @@
 //! | a member that calls | answers that its cluster does not list this node, or falls silent |
 //! | a node that waits beside the files of a cluster | falls silent |
 //!
-//! **Later starts do not wait.** But until a second node votes, a restored one stops serving when a peer answers from another
-//! cluster, unless that is its predecessor and stops (R110). It serves again after another answer, or after a restart.
+//! **A cluster that has begun does not wait,** with one exception: the node that has founded it alone, in its first hour
+//! ([`other_cluster_listing`]).
 
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
@@ -30,8 +30,7 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
 use super::ALIVE;
-use super::rivals::{OwnLog, Rival, has_any, rival, yields};
-use super::statements::{Introduced, Said, Statements};
+use super::statements::{Introduced, Said, Statements, has_any};
 use crate::membership::Membership;
 use crate::replica::shared::members::others;
 
@@ -45,7 +44,19 @@ pub(super) struct Own<'a> {
     pub(super) peers: &'a [Peer],
     pub(super) listening_until: Time,
     /// `None`: it has no log.
-    pub(super) records: Option<OwnLog<'a>>,
+    pub(super) records: Option<OwnLog>,
+}
+
+/// What a member knows about its own cluster.
+#[derive(Debug)]
+pub(super) struct OwnLog {
+    pub(super) cluster: ClusterId,
+    /// The restore or recovery that has created it. Directories with equal data have the same one.
+    pub(super) origin: Option<u64>,
+    /// Whether it has been allowed to serve since then.
+    pub(super) has_begun: bool,
+    /// Whether this node has founded it, has never had a second member, and has served for less than an hour.
+    pub(super) is_new_founder: bool,
 }
 
 /// The name and the address of a node.
@@ -63,7 +74,6 @@ pub(super) enum Standing {
         awaits_peers: bool,
     },
     Wait(Obstacle),
-    GiveWay(Rival),
 }
 
 /// The reason why a node neither begins a cluster nor serves. Of several, the first in this order counts.
@@ -81,6 +91,13 @@ pub(super) enum Obstacle {
     Missing(Vec<Peer>),
     /// This peer has the same data, and a smaller name or the address of `--join`.
     NotFirst(NodeName),
+    /// This node has founded a cluster alone, but the cluster of the node at `address` lists it as a member.
+    Listed {
+        address: Address,
+        cluster: ClusterId,
+        /// Whether a quorum of that cluster says so.
+        by_quorum: bool,
+    },
 }
 
 /// The explanation of [`Obstacle::Listening`].
@@ -98,11 +115,11 @@ pub(super) enum Stance<'a> {
     },
     /// It belongs to this restored cluster, or will follow it.
     Follows,
-    /// It was started with `--join`, or belongs to the stopped predecessor. Only an operator can admit it.
+    /// It was started with `--join`, so only an operator can admit it.
     Joins,
     OtherList,
     Ahead(&'a Introduction),
-    Began(ClusterId),
+    Began,
     Foreign(ClusterId),
 }
 
@@ -115,11 +132,10 @@ pub(super) fn decide(own: &Own<'_>, statements: &Statements, now: Time) -> Stand
     if let Some(obstacle) = obstacle(own, &answers, statements, now) {
         return Standing::Wait(obstacle);
     }
-    if let Some(records) = &own.records {
-        let awaits_peers =
-            !answers.is_empty() && !answers.iter().any(|(_, one)| matches!(one, Stance::Joins));
-        return rival(own.node, records, statements, now)
-            .map_or(Standing::TakePart { awaits_peers }, Standing::GiveWay);
+    if own.records.is_some() {
+        let needs_operator = |(_, one): &(_, _)| matches!(one, Stance::Joins | Stance::Foreign(_));
+        let awaits_peers = !answers.is_empty() && !answers.iter().any(needs_operator);
+        return Standing::TakePart { awaits_peers };
     }
     let founders = answers.iter().filter_map(|(_, answer)| answer.partner());
     let mut members = Vec::from_iter(founders.chain([own.node]).map(|node| member(node, true)));
@@ -196,13 +212,15 @@ impl Leads<'_> {
 
 /// The first of the obstacles in their order.
 fn obstacle(own: &Own<'_>, answers: &[(Peer, Stance<'_>)], said: &Statements, now: Time) -> Option<Obstacle> {
-    let (is_empty, has_begun) = (own.records.is_none(), own.has_begun());
+    if let Some(records) = own.records.as_ref().filter(|records| records.has_begun) {
+        return other_cluster_listing(own.node, records, said, now);
+    }
+    let is_empty = own.records.is_none();
     let (mut obstacles, mut missing) = (Vec::new(), Vec::new());
     for (peer, answer) in answers.iter().cloned() {
         match answer {
-            Stance::Began(_) if !has_begun => obstacles.push(Obstacle::Began(peer)),
-            Stance::Began(other) | Stance::Foreign(other) => obstacles.push(Obstacle::Foreign(peer, other)),
-            _ if has_begun => {}
+            Stance::Began => obstacles.push(Obstacle::Began(peer)),
+            Stance::Foreign(other) => obstacles.push(Obstacle::Foreign(peer, other)),
             Stance::OtherList => obstacles.push(Obstacle::OtherList(peer)),
             Stance::Ahead(_) if is_empty => obstacles.push(Obstacle::Ahead(peer.0)),
             Stance::Ahead(_) => obstacles.push(Obstacle::NotFirst(peer.0)),
@@ -214,9 +232,41 @@ fn obstacle(own: &Own<'_>, answers: &[(Peer, Stance<'_>)], said: &Statements, no
     obstacles.extend((!missing.is_empty()).then_some(Obstacle::Missing(missing)));
     obstacles.extend(match is_empty {
         true => own.objection(said, now),
-        false => (now < own.listening_until && !has_begun).then_some(Obstacle::Listening),
+        false => (now < own.listening_until).then_some(Obstacle::Listening),
     });
     obstacles.into_iter().min()
+}
+
+/// A node that has founded a cluster alone waits while a member of another cluster lists it (R102).
+///
+/// Suppose node A has founded a cluster without `--peers`, and B and C have joined. A loses its disk, and restarts while
+/// it cannot hear them. It looks like a first start, so A founds an empty cluster at the address that clients know.
+/// Without this rule those clients would find no keys, and their writes would never reach B and C.
+///
+/// After an hour of service, or with a second member, the founder is a real cluster that no stray machine may stop.
+fn other_cluster_listing(
+    node: &Introduction,
+    own: &OwnLog,
+    said: &Statements,
+    now: Time,
+) -> Option<Obstacle> {
+    planted!("listed_founder_serves_on" => return None);
+    let listing = || {
+        said.fresh(now).filter_map(|(address, said)| {
+            let list = said
+                .recent(now)
+                .filter(|list| list.has_place_of(node) && !list.is_unused())?;
+            Some((address, said.cluster.filter(|other| *other != own.cluster)?, list))
+        })
+    };
+    let (address, cluster, list) = listing().next().filter(|_| own.is_new_founder)?;
+    let agrees = |voter: &&Member| listing().any(|(.., other)| other.node.identity == voter.identity);
+    let voters = list.members().iter().filter(|member| member.voter);
+    Some(Obstacle::Listed {
+        address: address.clone(),
+        cluster,
+        by_quorum: voters.clone().filter(agrees).count() * 2 > voters.count(),
+    })
 }
 
 impl<'a> Stance<'a> {
@@ -243,7 +293,7 @@ impl Own<'_> {
     /// Each peer, under the name that it gives itself if `--peers` lacks it.
     pub(super) fn answers<'a>(&self, statements: &'a Statements, now: Time) -> Vec<(Peer, Stance<'a>)> {
         let answer_of = |(name, address): &Peer| {
-            // A cluster that has begun keeps an obstacle until the next answer.
+            // A cluster that has begun relies on the last answer, however old.
             let said = match self.has_begun() {
                 true => statements.last_at(address),
                 false => statements
@@ -287,8 +337,7 @@ impl Own<'_> {
             (None, _) => Stance::OtherList,
             (Some(_), None) if introduced.is_unused() => Stance::Ahead(theirs),
             (Some(cluster), None) => Stance::Foreign(cluster),
-            (Some(cluster), Some(records)) if cluster == records.members.cluster => Stance::Follows,
-            (Some(_), Some(records)) if yields(ours, records, said, introduced) => Stance::Joins,
+            (Some(cluster), Some(records)) if cluster == records.cluster => Stance::Follows,
             (Some(cluster), Some(records)) => match &introduced.restore {
                 Some(restore) if Some(restore.origin) == records.origin => match restore.has_begun {
                     false if lists_agree(ours, theirs) => equal(&restore.waiting),
@@ -302,7 +351,7 @@ impl Own<'_> {
                     false if self.joins => Stance::Ahead(theirs),
                     false if lists(theirs, ours) && !lists(ours, theirs) => Stance::Follows,
                     false => Stance::OtherList,
-                    true if self.would_be_admitted(introduced) => Stance::Began(cluster),
+                    true if self.would_be_admitted(introduced) => Stance::Began,
                     true => Stance::Foreign(cluster),
                 },
                 Some(_) | None => Stance::Foreign(cluster),

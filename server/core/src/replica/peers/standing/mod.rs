@@ -3,10 +3,10 @@
 //!
 //! ```text
 //! statements.rs  the newest statement of each address; a node with or without a log has one such table
-//! decision.rs    whether a node founds a cluster, joins one, takes part, waits or gives way; rivals.rs has the last
+//! decision.rs    whether a node founds a cluster, joins one, takes part or waits
 //! census.rs      what an operator can do if no majority votes
 //! newcomer.rs    the messages of a node without a log; loss.rs describes its former files
-//! member/        the messages of a node with a log
+//! member/        the messages of a node with a log; member/fencing.rs has the rules by which it leaves service
 //! bootstrap.rs   the first entry of a log
 //! ```
 //! The decision and the census are pure functions of the table. `shared/presences.rs` keeps the results for the other parts.
@@ -19,7 +19,7 @@
 //! Bootstrap         founder -> all         once the bootstrap entry is durable   none: creates its log
 //! Admit             leader -> newcomer     its configuration entry is committed  none: creates its log
 //! Present           member -> members      address and incarnation, every 2 s    MembershipStatus
-//! Present           member -> silent one   every 100 ms                          Introduce, from another cluster
+//! Present           member -> silent one   every 100 ms                          Introduce or Superseded, from another cluster
 //! ```
 
 pub(crate) mod bootstrap;
@@ -28,7 +28,6 @@ pub(super) mod decision;
 pub(crate) mod loss;
 pub(crate) mod member;
 pub(crate) mod newcomer;
-mod rivals;
 pub(crate) mod statements;
 
 use std::time::Duration;

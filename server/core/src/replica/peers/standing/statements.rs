@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::internal::{
-    Account, Condition, Message, NodeMessage, Occasion, Residence, Restore, StopCause,
+    Account, Condition, FenceCause, Message, NodeMessage, Occasion, Residence, Restore,
 };
 use raftkv_protocol::{
     Address, ClusterId, ClusterVersion, FormedIn, Introduction, Member, MembershipMessage, NodeId, NodeName,
@@ -77,8 +77,8 @@ impl Said {
         self.account.as_ref().map(|account| account.condition)
     }
 
-    pub(super) fn has_given_way(&self) -> bool {
-        self.condition() == Some(Condition::Stopped(StopCause::GaveWay))
+    pub(super) fn is_fenced_by(&self, cause: FenceCause) -> bool {
+        self.condition() == Some(Condition::Fenced(cause))
     }
 }
 
@@ -99,10 +99,15 @@ impl Introduced {
 }
 
 /// Returns whether one of these members has this name and this address.
-pub(super) fn has_place(members: &[Member], name: &NodeName, address: &Address) -> bool {
+fn has_place(members: &[Member], name: &NodeName, address: &Address) -> bool {
     members
         .iter()
         .any(|member| member.name == *name && member.address == *address)
+}
+
+/// Returns whether a list has any of these identities.
+pub(super) fn has_any(members: &[Member], identities: &[NodeId]) -> bool {
+    members.iter().any(|member| identities.contains(&member.identity))
 }
 
 /// The sender of an input, and what it says there.
@@ -256,12 +261,6 @@ impl Statements {
     pub(super) fn last_list(&self) -> Option<(&Introduced, &FormedIn)> {
         let list = self.last_list.as_ref()?;
         Some((list, list.node.formed.as_ref()?))
-    }
-
-    /// The last accounts of the nodes of a cluster, however old.
-    pub(super) fn accounts_of(&self, cluster: ClusterId) -> impl Iterator<Item = &Account> {
-        let accounts = self.all().filter_map(|said| said.account.as_ref());
-        accounts.filter(move |account| account.cluster == cluster)
     }
 
     /// Notes that a member of a cluster is or was at this address.

@@ -43,9 +43,14 @@ impl Cluster {
     /// Suspends some processes while all others run.
     pub fn sleep(&mut self, machines: impl IntoIterator<Item = usize>, duration: Duration) {
         for machine in machines {
-            self.world.machines[machine].paused_until = self.now.after(duration).0;
+            self.pause(machine, duration);
         }
         self.run_for(duration);
+    }
+
+    /// Suspends a process from now on, while the script continues.
+    pub fn pause(&mut self, machine: usize, duration: Duration) {
+        self.world.machines[machine].paused_until = self.now.after(duration).0;
     }
 
     /// Cuts all links of a machine.

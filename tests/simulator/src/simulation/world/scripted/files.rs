@@ -10,14 +10,14 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use raftkv_core::data_directory::{identity, origin, stop};
+use raftkv_core::data_directory::{fence, identity, origin};
 use raftkv_core::disk::simulated::{DurableImage, UnsyncedSectors};
 use raftkv_core::disk::{Disk, SimulatedDisk};
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::life::{Directory, Opened, Purpose, SimulatedDirectory};
 use raftkv_core::log::{Log, LogDamage, LogOwner, SurveyedLog, is_segment};
 use raftkv_core::membership::{Membership, Roster};
-use raftkv_core::recovery::{self, Loader, Moment, StateFiles, Successor, configuration_at};
+use raftkv_core::recovery::{self, Loader, Moment, StateFiles, Succession, Successor, configuration_at};
 use raftkv_core::store::base::{Base, Row, TwinBase};
 use raftkv_core::store::history::{History, HistoryStatistics};
 use raftkv_core::store::{StoreNumber, record_in};
@@ -138,10 +138,11 @@ impl Cluster {
         self.put_files(to, self.files(from));
     }
 
-    /// Kills the node, and deletes its file `stopped`.
-    pub fn release(&mut self, machine: usize) {
+    /// Lifts the fence of a node and starts it again, as `server resume` does.
+    pub fn resume(&mut self, machine: usize) {
         self.kill(machine);
-        stop::remove(self.disk(machine)).unwrap();
+        fence::remove(self.disk(machine)).unwrap();
+        self.start(machine);
     }
 
     /// Replaces the data directory by one from a backup of `old` with one write; without the hash of a `backup`, it is recovered.
@@ -208,11 +209,17 @@ impl Cluster {
         let moment = Moment {
             now_us: self.has_wall_clocks.then(|| WORLD_BEGINS_US + self.world.now),
             is_recovery: backup.is_none(),
+            succession: self.succession.unwrap_or(match backup {
+                Some(_) => Succession::Independent,
+                None => Succession::Superseding,
+            }),
         };
         let origin = recovery::begin_anew_at(log, state, name, (Successor { cluster, identity }, moment))
             .unwrap()
+            .begun
             .origin(backup);
         origin::store(disk, origin).unwrap();
+        fence::remove(disk).unwrap();
         self.set_identity(machine, identity);
     }
 

@@ -46,6 +46,8 @@ pub struct Script {
     pub history_defaults: HistoryDefaults,
     /// Whether processes start with the time of day.
     pub has_wall_clocks: bool,
+    /// The kind of cluster that recoveries and restores make; `None`: that of the commands without `--drill` and `--supersede`.
+    pub succession: Option<raftkv_core::recovery::Succession>,
     /// Whether forwarding connections break right after they have delivered a request.
     pub breaks_forwards: bool,
     /// Whether forwarding connections fail.

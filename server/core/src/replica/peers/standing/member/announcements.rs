@@ -17,7 +17,7 @@
 
 use std::collections::BTreeSet;
 
-use raftkv_protocol::internal::{Condition, NodeMessage, Residence, StopCause};
+use raftkv_protocol::internal::{Condition, FenceCause, NodeMessage, Residence};
 use raftkv_protocol::{Address, MembershipStatus, MembershipStatusReply, NodeId, Presence};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, Time};
@@ -54,7 +54,6 @@ impl Peers {
             ASK_INTERVAL
         };
         core.presences.next_telling = now.after(interval);
-        self.record_release(core, now);
         let ours = &core.config.introduction;
         let members = core.members.current().everyone().map(|member| member.identity);
         let mut others = BTreeSet::from_iter(members.filter(|member| *member != ours.identity));
@@ -123,8 +122,9 @@ impl Peers {
             return mark("a removed node judges nobody");
         } else if presence.cluster != members.cluster {
             mark("called by a member of another cluster");
+            self.answer_superseded_caller(core, now, presence, out);
             return self.exchange_lists(core, now, address, out);
-        } else if core.presences.stop().is_some() {
+        } else if core.presences.fence().is_some() {
             return;
         }
         let said = self.statements.at(now, address).expect("it has been heard");
@@ -147,7 +147,7 @@ impl Peers {
                 false => core.presences.learn(identity, address),
             };
         };
-        if condition == Some(Condition::Stopped(StopCause::Outdated)) {
+        if condition == Some(Condition::Fenced(FenceCause::Outdated)) {
             self.member.copy_heard = Some((presence.clone(), now));
             return;
         }
@@ -174,7 +174,9 @@ impl Peers {
                 self.take_note(core, now, presence, condition, out);
                 let term_start = term_start.map(|(term, index)| (raft::Term(term), raft::Index::new(index)));
                 if let Some((term, Some(index))) = term_start {
-                    core.raft.check_term_start(now, raft::EntryId { term, index });
+                    let leader = raft::NodeId(identity.0);
+                    core.raft
+                        .check_term_start(now, leader, raft::EntryId { term, index });
                 }
                 if is_founder {
                     // The first election begins as soon as another member has a log and can vote.
@@ -264,8 +266,8 @@ impl Peers {
         let (Presence { name, address, .. }, heard) = self.member.copy_heard.as_ref()?;
         (now.since(*heard) < WARNING).then(|| {
             WarningKind::CopiedDirectory.warning(format!(
-                "the server at {address} runs on a copy of the data directory of {name}, and is suspended: stop it. \
-                 To make another cluster from a copy, run `server recover --new-cluster` on it"
+                "the server at {address} runs on a copy of the data directory of {name}, and does not serve: stop it. \
+                 To make another cluster from a copy, run `server recover --new-cluster --drill` on it"
             ))
         })
     }
@@ -281,18 +283,6 @@ impl Peers {
             if was_asking {
                 core.set_aside();
             }
-        }
-    }
-
-    /// Handles the proof that this process has missed a move of its member to `address`.
-    pub(crate) fn told_outdated(core: &mut Core, incarnation: u64, address: &Address, out: &mut Outbox) {
-        let name = &core.config.introduction.name;
-        let explanation = format!(
-            "{name} has moved to {address}, and this data directory is an older copy: stop this server. If the directory at \
-             {address} is lost, move this one away, start the node with --join, and run `kvctl member replace {name}`"
-        );
-        if incarnation == core.presences.incarnation {
-            core.stop(StopCause::Outdated, explanation, out);
         }
     }
 
@@ -372,7 +362,7 @@ impl Peers {
             // The member that reported the duplicate may know more than the one that sent `Welcome`.
             (MembershipStatus::Welcome, Part::Duplicate { since, .. }) if now.since(*since) < ALIVE => return,
             // A removal is final, so any other reply is late, or comes from a member that lags.
-            (_, Part::Removed | Part::Waits { .. } | Part::Stopped(_)) => return,
+            (_, Part::Removed | Part::Waits { .. } | Part::Fenced(_)) => return,
             (MembershipStatus::Welcome, Part::Duplicate { .. } | Part::Asks) => Part::Takes,
             (MembershipStatus::Removed, _) => Part::Removed,
             (_, Part::Copy { .. }) => return,

@@ -4,33 +4,27 @@
 //! account.rs        what this node says about itself
 //! announcements.rs  which process has the identity of a member
 //! admission.rs      join requests of newcomers; replacement.rs has those for the place of a member
-//! release.rs        the record that an operator has kept this cluster
+//! fencing.rs        when this node takes itself out of service
 //! restoring.rs      the beginning of a restored or recovered cluster
 //! ```
-//! **A cluster of one without writes rejoins,** like a node with damaged files, if a majority lists the node. Written data
-//! needs the decision of an operator.
 
 mod account;
 mod admission;
 mod announcements;
-mod release;
+mod fencing;
 pub(crate) mod replacement;
 mod restoring;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftkv_protocol::internal::StopCause;
 use raftkv_protocol::{Address, Introduction, NodeId, NodeName, Presence, Revision};
-use raftkv_raft::simulation::{mark, mutant, planted};
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, Time};
 
 use self::replacement::Replacements;
 use self::restoring::Restoring;
-pub(crate) use self::restoring::WriteCounters;
-use super::decision::{Standing, decide, is_listed};
-use super::rivals::{Ground, Rival, is_contested};
-use super::statements::Said;
-use super::{ASK_INTERVAL, CALL_INTERVAL, LASTING, Logged, TELL_INTERVAL, WARNING};
+use super::decision::{Obstacle, Standing, decide, is_listed};
+use super::{ASK_INTERVAL, CALL_INTERVAL, LASTING, Logged, TELL_INTERVAL};
 use crate::membership::Membership;
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::{Core, Ending};
@@ -38,8 +32,7 @@ use crate::replica::shared::members::{may_grow, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 use crate::replica::types::restart::Restart;
-use crate::replica::types::stop::{Defeat, Stop};
-use crate::replica::{LogEvent, Output, Warning, WarningKind};
+use crate::replica::{LogEvent, Warning};
 
 /// What a member keeps besides the statements of others.
 #[derive(Debug)]
@@ -54,10 +47,8 @@ pub(crate) struct Insider {
     next_admission: Time,
     /// The members that were silent at the last announcement of this node.
     pub(in crate::replica::peers) misses: Vec<NodeId>,
-    /// The cluster to which this one gives way, while the statements show it.
-    rival: Option<Rival>,
-    /// The number of running members that an operator has released, and the time of its last change.
-    released: (usize, Time),
+    /// Whether this node has founded a cluster alone, and waits because a quorum of another cluster lists it.
+    is_listed_by_quorum: bool,
     /// The addresses at which known copies have run, and their last entries. A longer log there is another directory.
     copies: BTreeMap<(NodeId, Address), Option<(u64, u64)>>,
     /// The last announcement of a known copy, with its time.
@@ -86,11 +77,10 @@ impl Insider {
             next_call: None,
             next_admission: Time(0),
             misses: Vec::new(),
-            rival: None,
-            released: (0, now),
+            is_listed_by_quorum: false,
             copies: BTreeMap::new(),
             copy_heard: None,
-            restoring: Restoring::new(core, now),
+            restoring: Restoring::new(now),
             replacements: Replacements::default(),
             logged: Logged::default(),
         }
@@ -111,47 +101,54 @@ impl Peers {
     pub(crate) fn decide_part(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         self.follow_restore(core);
         core.presences.has_known_leader |= core.raft.leader().is_some();
-        let has_given_way = core.presences.stop().map(|stop| stop.cause) == Some(StopCause::GaveWay);
-        // A node that is suspended for another reason decides nothing.
-        let is_free = core.mode().votes || matches!(core.presences.part, Part::Waits { .. });
-        let is_open = (is_free && self.member.restoring.is_open())
-            || ((is_free || has_given_way)
-                && is_contested(core.members.current().cluster, &self.statements, now));
-        self.member.rival = None;
-        if !is_open || self.member.restoring.is_superseded() || core.lacks_own_admission() {
+        self.member.is_listed_by_quorum = false;
+        if !self.may_have_to_wait(core, now) {
             return;
         }
         match decide(&self.own(core, now), &self.statements, now) {
-            Standing::Wait(obstacle) => self.wait_restored(core, now, &obstacle, out),
-            Standing::TakePart { awaits_peers } if is_free => self.begin_restored(core, awaits_peers),
-            Standing::GiveWay(rival) => {
-                planted!("second_cluster_of_several_serves_on" if !core.is_bootstrapped_alone() => return);
-                if !has_given_way {
-                    mark("a second cluster gave way");
-                    let explanation = rival.explanation(&core.config.introduction);
-                    core.stop(StopCause::GaveWay, explanation, out);
-                    let (cluster, rival) = (core.members.current().cluster, rival.cluster);
-                    let at_us = core.clock.own_wall_us(now).unwrap_or(0);
-                    out.push(Output::RecordDefeat(Defeat {
-                        cluster,
-                        rival,
-                        at_us,
-                    }));
+            Standing::Wait(obstacle) => {
+                self.wait_alone(core, now, &obstacle, out);
+                if let Obstacle::Listed { by_quorum, .. } = obstacle {
+                    mark("a founder waits, because another cluster lists it");
+                    self.member.is_listed_by_quorum = by_quorum;
+                    // Without a leader, log time stands still. The last entries are applied first, for `Peers::restart`.
+                    if core.applied() == core.raft.last().index
+                        && !mutant("wait_of_a_founder_counts_as_service")
+                    {
+                        raft::internal::step_down(&mut core.raft, now);
+                    }
                 }
-                self.member.rival = Some(rival);
             }
-            Standing::TakePart { .. } | Standing::Found(_) | Standing::Join => {}
+            Standing::TakePart { awaits_peers } => self.begin_restored(core, awaits_peers),
+            Standing::Found(_) | Standing::Join => {}
         }
     }
 
-    /// The reason why the node has to leave its data directory, as far as other nodes are the cause.
+    /// Returns whether the decision is open. That concerns only a restored cluster that is being formed, and a cluster of one
+    /// that hears another cluster. So the usual poll decides nothing.
+    fn may_have_to_wait(&self, core: &Core, now: Time) -> bool {
+        let members = core.members.current();
+        let hears_another_cluster = || {
+            let mut clusters = self.statements.fresh(now).filter_map(|(_, said)| said.cluster);
+            clusters.any(|cluster| cluster != members.cluster)
+        };
+        match core.presences.part {
+            _ if self.member.restoring.is_superseded() => false,
+            Part::Waits { .. } => true,
+            Part::Takes => {
+                core.presences.awaits_second_voter || (members.members.len() == 1 && hears_another_cluster())
+            }
+            Part::Asks | Part::Duplicate { .. } | Part::Copy { .. } | Part::Removed | Part::Fenced(_) => {
+                false
+            }
+        }
+    }
+
+    /// The reason why the node has to leave its data directory, as far as other nodes are the cause. A founder that a quorum
+    /// of another cluster lists rejoins that cluster if it has no keys. Written data needs the decision of an operator.
     pub(crate) fn restart(&self, core: &Core) -> Option<Restart> {
-        let ground = self.member.rival.as_ref().map(|rival| rival.ground);
-        let is_empty_substitute = matches!(
-            ground,
-            Some(Ground::Majority | Ground::Predecessor | Ground::OldRelease)
-        ) && core.config.may_repair
-            && core.is_bootstrapped_alone()
+        let is_empty_substitute = self.member.is_listed_by_quorum
+            && core.config.may_repair
             && core.applied() == core.raft.last().index
             && (core.store.revision() == Revision(1) || mutant("written_cluster_of_one_given_up"));
         match self.member.restoring.is_superseded() {
@@ -249,27 +246,9 @@ impl Peers {
 
     /// Warns of lost writes, other clusters, copies and repairs that have stopped.
     pub(crate) fn warnings(&self, core: &Core, now: Time) -> [Option<Warning>; 5] {
-        let (ours, cluster) = (&core.config.introduction, core.members.current().cluster);
-        let foreigners = self.statements.lists().filter(|(list, formed)| {
-            let is_other = formed.cluster != cluster && list.node.identity != ours.identity;
-            let is_in_use = !list.is_unused() && !self.member.restoring.is_superseded();
-            is_other && is_in_use && now.since(list.at) < WARNING
-        });
-        let foreigner = foreigners.max_by_key(|(list, _)| list.at).map(|(list, formed)| {
-            let Introduction { name, address, .. } = &list.node;
-            let advice = match self.statements.last_at(address).is_some_and(Said::has_given_way) {
-                true => ", which has stopped: switch it off, or let it join",
-                false => ", so clients may write to two clusters: stop the nodes of the wrong one",
-            };
-            let flags = is_listed(ours, address).then_some(", or correct --peers");
-            let (other, flags) = (formed.cluster, flags.unwrap_or_default());
-            WarningKind::OtherCluster.warning(format!(
-                "{name} at {address} belongs to another cluster ({other}){advice}{flags}"
-            ))
-        });
         [
             self.lost_writes_warning(core, now),
-            foreigner.or_else(|| self.release_warning(core, now)),
+            self.other_cluster_warning(core, now),
             core.only_voter_warning(),
             self.copy_warning(now),
             self.rejoin_warning(core, now),
@@ -278,40 +257,9 @@ impl Peers {
 }
 
 impl Core {
-    /// Leaves consensus until an operator decides. The first verdict stays.
-    fn stop(&mut self, cause: StopCause, explanation: String, out: &mut Outbox) {
-        if self.presences.stop().is_none() {
-            let cluster = self.members.current().cluster;
-            let stop = Stop {
-                cluster,
-                cause,
-                explanation,
-            };
-            (self.presences.part, self.presences.released) = (Part::Stopped(stop.clone()), None);
-            self.presences.tell_now();
-            self.set_aside();
-            out.push(Output::RecordStop(Box::new(stop)));
-        }
-    }
-
     /// Refuses all pending requests, because this node is suspended.
     fn set_aside(&mut self) {
         let reason = self.presences.explanation().unwrap_or_default();
         self.ending = Some(Ending::SetAside { reason });
-    }
-
-    /// Stops if Raft has met a leader that lacks committed entries of this node (R109).
-    pub(crate) fn stop_at_other_history(&mut self, out: &mut Outbox) {
-        if self.raft.has_other_history() && self.presences.stop().is_none() {
-            let explanation = format!(
-                "the leader lacks entries that this node has committed, up to entry {}, so the cluster has lost acknowledged \
-                 writes, as after a start from an older copy. This node may have their only copy, and keeps its files. To \
-                 read them, run `server recover --new-cluster` on a copy of its data directory, and start that at another \
-                 address. If the cluster serves without this node, then move the directory away, and start this node empty. If it \
-                 does not, empty no node: recover a copy of each history, compare their keys, and continue with one",
-                self.raft.commit()
-            );
-            self.stop(StopCause::OtherHistory, explanation, out);
-        }
     }
 }

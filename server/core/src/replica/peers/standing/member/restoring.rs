@@ -1,4 +1,4 @@
-//! Makes one cluster of nodes that were restored separately, and keeps a restored node from serving beside another
+//! Makes one cluster of nodes that were restored separately, and keeps a restored node from beginning beside another
 //! cluster.
 //!
 //! Each restore or recovery creates a cluster of one node. Its first start waits for its peers (`decision.rs`): the nodes
@@ -13,12 +13,11 @@
 //! so it has acknowledged nothing. A node reports that it has begun only when its own log can never wait again.
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
+use std::time::Duration;
 
 use raftkv_protocol::internal::Restore;
-use raftkv_protocol::{Address, AuthCommand, CheckedCommand, Command, NodeName, Revision, decode_command};
-use raftkv_raft::simulation::planted;
-use raftkv_raft::{Entry, EntryKind, Term, Time};
+use raftkv_protocol::{Address, NodeName};
+use raftkv_raft::Time;
 
 use super::super::PATIENCE;
 use super::super::decision::{LISTENING, Obstacle, Peer, Stance, enumerate, is_listed};
@@ -28,7 +27,10 @@ use crate::replica::shared::members::{is_only_voter, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::{MAX_ADDRESSES, Part};
 use crate::replica::{LogEvent, Origin};
-use crate::store::Store;
+
+/// Time without a call from a leader of the old cluster after which a superseding one begins. It outlasts an election
+/// with the default settings.
+const OLD_LEADER_SILENCE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Onset {
@@ -40,63 +42,34 @@ enum Onset {
     Superseded,
 }
 
-/// The numbers of a store that show a write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct WriteCounters {
-    revision: Revision,
-    auth_revision: u64,
-    leases: usize,
-}
-
-impl WriteCounters {
-    pub(crate) fn of(store: &Store) -> WriteCounters {
-        WriteCounters {
-            revision: store.revision(),
-            auth_revision: store.auth().revision(),
-            leases: store.lease_count(),
-        }
-    }
-}
-
 /// State of a node whose cluster may come from a restore or a recovery.
 #[derive(Debug)]
 pub(crate) struct Restoring {
     pub(super) origin: Option<Origin>,
-    /// The revisions before and after the latest run of changes that the leader's own entries have caused.
-    expiries: (Revision, Revision),
-    /// Whether a client has changed users or leases, which takes no revision.
-    has_other_write: bool,
-    /// The term of the last write of a client that this process has applied.
-    pub(super) write_term: Term,
     stage: Onset,
-    /// The nodes that it knows of; empty unless this node is the only voter that its restored cluster ever had.
+    /// The nodes that its first start knows of, until a second node votes.
     pub(super) peers: Vec<Peer>,
     /// The nodes that have waited with the same data, and are no members yet. They are admitted without an operator.
     pub(super) copies: BTreeSet<Peer>,
     pub(super) listening_until: Time,
+    /// The leader of a superseded cluster that has called during the first start.
+    old_leader: Option<Peer>,
     /// Whether this process has begun a cluster that has fewer members than `--peers` lists.
     awaits_peers: bool,
 }
 
 impl Restoring {
-    /// The state without an [`Origin`]. The first releases store none, but their restores mark the old members as removed in
-    /// the bootstrap entry.
-    pub(super) fn new(core: &Core, now: Time) -> Restoring {
-        let mut restoring = Restoring {
+    /// The state without an [`Origin`].
+    pub(super) fn new(now: Time) -> Restoring {
+        Restoring {
             origin: None,
-            expiries: (Revision(0), Revision(0)),
-            has_other_write: false,
-            write_term: Term(0),
             stage: Onset::Begun,
             peers: Vec::new(),
             copies: BTreeSet::new(),
             listening_until: now,
+            old_leader: None,
             awaits_peers: false,
-        };
-        if !core.members.current().removed.is_empty() {
-            restoring.watch_peers(core);
         }
-        restoring
     }
 
     /// Sets the origin of the data directory, before the first poll.
@@ -105,28 +78,31 @@ impl Restoring {
             return;
         }
         self.origin = Some(origin);
-        self.watch_peers(core);
-        if core.raft.last().index == origin.last {
-            // The others wait for an import, and a recovery has given them up.
-            for address in core.config.contacts.iter().filter(|_| origin.backup.is_some()) {
-                self.watch(core, address);
-            }
-            (self.stage, self.listening_until) = (Onset::Waiting, now.after(core.config.founding_wait));
-            if core.mode().votes {
-                core.presences.wait(LISTENING.to_owned());
-            }
+        if core.raft.last().index != origin.last {
+            return;
+        }
+        self.peers = others(&core.config.introduction).cloned().collect();
+        // The others wait for an import, and a recovery has given them up.
+        let contacts = core.config.contacts.iter().filter(|_| origin.backup.is_some());
+        for address in core.config.join_addresses().chain(contacts.cloned()) {
+            self.watch(core, &address);
+        }
+        let wait = match core.members.roster().superseded().is_empty() {
+            true => core.config.founding_wait,
+            false => OLD_LEADER_SILENCE,
+        };
+        (self.stage, self.listening_until) = (Onset::Waiting, now.after(wait));
+        if core.mode().votes {
+            core.presences.wait(LISTENING.to_owned());
         }
     }
 
-    fn watch_peers(&mut self, core: &Core) {
-        let (current, ours) = (core.members.current(), &core.config.introduction);
-        let first = core.members.first();
-        let has_lost_nobody = first.is_some_and(|first| first.removed == current.removed);
-        if has_lost_nobody && is_only_voter(current, ours.identity) {
-            self.peers = others(ours).cloned().collect();
-            core.config
-                .join_addresses()
-                .for_each(|address| self.watch(core, &address));
+    /// Notes a call from the leader of a cluster that this one supersedes. A first start then listens again (R110).
+    ///
+    /// Suppose an operator runs `recover` on node C by mistake, while A and B serve. If C began, it would fence them.
+    pub(super) fn hear_old_leader(&mut self, now: Time, leader: Peer) {
+        if self.stage == Onset::Waiting {
+            (self.listening_until, self.old_leader) = (now.after(OLD_LEADER_SILENCE), Some(leader));
         }
     }
 
@@ -139,59 +115,9 @@ impl Restoring {
         }
     }
 
-    /// Returns whether the answers of peers can still keep the node from serving.
-    pub(super) fn is_open(&self) -> bool {
-        self.stage == Onset::Waiting || !self.peers.is_empty()
-    }
-
     /// Returns whether the node has never served.
     pub(super) fn is_unused(&self) -> bool {
         matches!(self.stage, Onset::Waiting | Onset::Superseded)
-    }
-
-    /// The last revision that the cluster has reached without a write of its own. After a write that takes no revision it is 0,
-    /// so the stored origin needs no further field.
-    pub(super) fn first_revision(&self) -> Option<Revision> {
-        let none = self.has_other_write.then_some(Revision(0));
-        none.or_else(|| Some(self.past_expiries(self.origin?.revision?)))
-    }
-
-    /// Returns the origin if expiries have moved its revision. A start does not see those that were flushed.
-    pub(crate) fn move_origin(&mut self) -> Option<Origin> {
-        planted!("expiry_is_a_write_after_a_restart" => return None);
-        let first = self.first_revision();
-        let origin = self.origin.as_mut().filter(|origin| origin.revision != first)?;
-        origin.revision = first;
-        Some(*origin)
-    }
-
-    /// Moves a revision past the expiries that follow it directly.
-    pub(super) fn past_expiries(&self, revision: Revision) -> Revision {
-        let (before, after) = self.expiries;
-        if before <= revision {
-            revision.max(after)
-        } else {
-            revision
-        }
-    }
-
-    /// Notes the counters around an applied entry. An expiry is no write: the predecessor makes it too.
-    pub(crate) fn note_applied(&mut self, entry: &Entry, before: WriteCounters, after: WriteCounters) {
-        static TICK: LazyLock<CheckedCommand> = LazyLock::new(CheckedCommand::tick);
-        // The renewal of the login key after a restore is not a write of a client.
-        let renews_key =
-            |command| matches!(command, Command::Auth(auth) if matches!(*auth, AuthCommand::RenewKey(_)));
-        let is_other_write = after.leases > before.leases
-            || (after.auth_revision > before.auth_revision
-                && !decode_command(&entry.payload).is_ok_and(renews_key));
-        self.has_other_write |= is_other_write;
-        let (before, after) = (before.revision, after.revision);
-        if before != after && (entry.kind != EntryKind::Command || entry.payload == *TICK.encoded()) {
-            let continues = self.expiries.1 == before;
-            self.expiries = (if continues { self.expiries.0 } else { before }, after);
-        } else if before != after || is_other_write {
-            self.write_term = entry.id.term;
-        }
     }
 
     pub(super) fn is_superseded(&self) -> bool {
@@ -223,7 +149,7 @@ impl Peers {
             && core.config.join.is_some()
             && matches!(
                 self.own(core, now).answer(said),
-                Stance::Began(_) | Stance::Foreign(_)
+                Stance::Began | Stance::Foreign(_)
             );
         let restoring = &mut self.member.restoring;
         if is_joined {
@@ -254,7 +180,7 @@ impl Peers {
         }
     }
 
-    /// Takes part, now that no peer prevents it. Requests wait for a second voter if `awaits_peers` holds from the beginning.
+    /// Takes part, now that no other node prevents it. Requests wait for a second voter if `awaits_peers` holds from the beginning.
     pub(super) fn begin_restored(&mut self, core: &mut Core, awaits_peers: bool) {
         let (restoring, presences) = (&mut self.member.restoring, &mut core.presences);
         if restoring.stage == Onset::Waiting {
@@ -273,14 +199,8 @@ impl Peers {
         names.find(|name| self.member.restoring.awaits_peers && core.members.current().named(name).is_none())
     }
 
-    /// Stays out of consensus because of an obstacle.
-    pub(super) fn wait_restored(
-        &mut self,
-        core: &mut Core,
-        now: Time,
-        obstacle: &Obstacle,
-        out: &mut Outbox,
-    ) {
+    /// Keeps this cluster of one out of service because of an obstacle.
+    pub(super) fn wait_alone(&mut self, core: &mut Core, now: Time, obstacle: &Obstacle, out: &mut Outbox) {
         let flag = |address| is_listed(&core.config.introduction, address).then_some(" of --peers");
         let explanation = match obstacle {
             Obstacle::Began((name, _)) => {
@@ -315,10 +235,29 @@ impl Peers {
                 "this node was restored from the same backup as {first}, and waits until that node has started the cluster. \
                  If it waits for this node too, give both the same --peers list"
             ),
-            Obstacle::Listening | Obstacle::Objector(_) | Obstacle::Ahead(_) => LISTENING.to_owned(),
+            Obstacle::Listed { address, cluster, .. } => format!(
+                "this node has founded a new cluster, but cluster {cluster} at {address} lists it as a member, so both could \
+                 accept writes. The node has probably lost its data directory; the present one stays as it is. To rejoin, \
+                 start the node with another, empty directory and --join {address}. If it no longer belongs to that \
+                 cluster, run instead: kvctl --endpoints {address} member remove {}",
+                core.config.introduction.name
+            ),
+            Obstacle::Listening | Obstacle::Objector(_) | Obstacle::Ahead(_) => {
+                match &self.member.restoring.old_leader {
+                    Some((name, address)) => format!(
+                        "this node was recovered or restored to supersede its old cluster, but that cluster still has a leader, \
+                     {name} ({address}). Nothing has been fenced yet. To keep the old cluster, stop this node now, and start \
+                     it with another, empty directory. To replace the old cluster, stop its nodes"
+                    ),
+                    None => LISTENING.to_owned(),
+                }
+            }
         };
         if core.presences.wait(explanation)
-            && matches!(obstacle, Obstacle::Foreign(..) | Obstacle::OtherList(_))
+            && matches!(
+                obstacle,
+                Obstacle::Foreign(..) | Obstacle::OtherList(_) | Obstacle::Listed { .. }
+            )
         {
             core.set_aside();
         }

@@ -1,12 +1,12 @@
 //! What a node without a log tells its operator, in its status and its log.
 
+use raftkv_protocol::internal::FenceCause;
 use raftkv_protocol::{Address, ClusterId, FormedIn, Repair};
 use raftkv_raft::Time;
 
 use super::super::ALIVE;
 use super::super::decision::{LISTENING, Obstacle, Standing, enumerate};
-use super::super::rivals::has_any;
-use super::super::statements::{Introduced, Said};
+use super::super::statements::{Introduced, has_any};
 use super::Newcomer;
 use crate::replica::LogEvent;
 
@@ -122,10 +122,10 @@ impl Newcomer {
         };
         let said = |address: &Address| self.statements.at(now, address);
         let is_running = |address| said(address).is_some_and(|said| said.cluster.is_none());
-        let has_stopped = |address| said(address).is_some_and(Said::has_given_way);
+        let is_fenced = |address| said(address).is_some_and(|said| said.is_fenced_by(FenceCause::Superseded));
         match (obstacle, way_in) {
-            (Obstacle::Foreign((name, address), _), _) if has_stopped(&address) => format!(
-                "the cluster of {name} ({address}) has stopped: follow its status, or give this node the --peers of one that serves"
+            (Obstacle::Foreign((name, address), _), _) if is_fenced(&address) => format!(
+                "the cluster of {name} ({address}) is fenced: follow its status, or give this node the --peers of one that serves"
             ),
             (Obstacle::Foreign((name, _), _), Some((cluster, command))) => format!(
                 "{name} already belongs to cluster {cluster}, which does not list this node as a member; run: {command}"
