@@ -1,71 +1,16 @@
-//! Tells a client that is gone from one that only reads slowly.
-//!
-//! TCP keepalive checks idle connections only. `TCP_USER_TIMEOUT` checks the others, but also ends a connection whose
-//! client is alive and keeps its window closed. So a connection with undelivered data asks the kernel whether the
-//! client's machine still acknowledges anything.
+//! Ends an HTTP connection whose client has vanished (`transport/liveness.rs`). hyper owns the socket, so the checks are
+//! a part of its reads and writes.
 
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::tls::Transport;
-
-/// Interval of the checks while data is undelivered.
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Time without an acknowledgement after which a client counts as gone. An idle one sends one every 30 s.
-const SILENCE_MS: u32 = 60_000;
-
-/// Time after which the acknowledgement of a retransmission is overdue.
-const ROUND_TRIP_MS: u32 = 1000;
-
-/// Unanswered probes of a closed window after which a client counts as gone. They are up to two minutes apart.
-const PROBES: u8 = 3;
-
-/// What the kernel knows about the data that was written to a socket.
-#[derive(Clone, Copy, Debug, Default)]
-struct Delivery {
-    is_pending: bool,
-    since_acknowledged_ms: u32,
-    since_sent_ms: u32,
-    unanswered_probes: u8,
-}
-
-impl Delivery {
-    fn of(stream: &TcpStream) -> io::Result<Delivery> {
-        let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
-        // SAFETY: `tcp_info` consists of integers, and the kernel writes at most `length` bytes to it.
-        let (status, info) = unsafe {
-            let mut info: libc::tcp_info = std::mem::zeroed();
-            let (socket, place) = (stream.as_raw_fd(), (&raw mut info).cast());
-            let status = libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut length);
-            (status, info)
-        };
-        if status != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        Ok(Delivery {
-            is_pending: info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0,
-            since_acknowledged_ms: info.tcpi_last_ack_recv,
-            since_sent_ms: info.tcpi_last_data_sent,
-            unanswered_probes: info.tcpi_probes,
-        })
-    }
-
-    /// Silence alone proves nothing, because the kernel probes a closed window ever more rarely.
-    fn is_client_gone(self) -> bool {
-        // The kernel measures both times in ticks, so equal ones can differ a little.
-        let latest_answered_ms = self.since_acknowledged_ms.saturating_sub(ROUND_TRIP_MS);
-        let is_data_unanswered = (ROUND_TRIP_MS..latest_answered_ms).contains(&self.since_sent_ms);
-        self.since_acknowledged_ms >= SILENCE_MS && (is_data_unanswered || self.unanswered_probes >= PROBES)
-    }
-}
+use crate::transport::liveness::{self, CHECK_INTERVAL};
 
 /// A TCP connection whose reads and writes fail when the client's machine is gone.
 #[derive(Debug)]
@@ -86,15 +31,9 @@ impl Checked {
         while let Some(timer) = &mut self.next_check
             && timer.as_mut().poll(context).is_ready()
         {
-            // Without an answer of the kernel, its own time-outs remain.
-            let delivery = Delivery::of(&self.stream).unwrap_or_default();
-            if !delivery.is_pending {
-                self.next_check = None;
-            } else if delivery.is_client_gone() {
-                let message = "the machine of the client acknowledges nothing";
-                return Err(io::Error::new(io::ErrorKind::TimedOut, message));
-            } else {
-                timer.as_mut().reset(Instant::now() + CHECK_INTERVAL);
+            match liveness::check(&self.stream)? {
+                true => timer.as_mut().reset(Instant::now() + CHECK_INTERVAL),
+                false => self.next_check = None,
             }
         }
         Ok(())
@@ -151,55 +90,5 @@ impl AsyncWrite for Checked {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_client_that_leaves_packets_unanswered_for_a_minute_is_gone() {
-        for (since_acknowledged_ms, since_sent_ms, unanswered_probes, is_gone, case) in [
-            (61_000, 9000, 0, true, "retransmissions without an answer"),
-            (59_000, 9000, 0, false, "a shorter outage"),
-            (110_000, 600_000, 0, false, "a closed window, between two probes"),
-            (
-                240_000,
-                600_000,
-                2,
-                false,
-                "one probe is lost, and the next is on its way",
-            ),
-            (360_000, 600_000, 3, true, "probes without an answer"),
-            (
-                100_004,
-                100_000,
-                0,
-                false,
-                "a full client has answered the last retransmission",
-            ),
-            (100_000, 20, 0, false, "the answer to the next one is on its way"),
-        ] {
-            let delivery = Delivery {
-                is_pending: true,
-                since_acknowledged_ms,
-                since_sent_ms,
-                unanswered_probes,
-            };
-            assert_eq!(delivery.is_client_gone(), is_gone, "{case}");
-        }
-    }
-
-    #[tokio::test]
-    async fn the_kernel_reports_data_that_the_client_has_no_room_for() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let (stream, _) = listener.accept().await.unwrap();
-        assert!(!Delivery::of(&stream).unwrap().is_pending);
-        stream.writable().await.unwrap();
-        while stream.try_write(&[0; 8192]).is_ok() {}
-        let delivery = Delivery::of(&stream).unwrap();
-        assert!(delivery.is_pending && !delivery.is_client_gone(), "{delivery:?}");
     }
 }
