@@ -230,6 +230,11 @@ impl Connection {
         &self.address
     }
 
+    /// The one of the server's addresses that has answered.
+    pub(crate) fn socket_address(&self) -> Option<SocketAddr> {
+        self.stream.tcp().peer_addr().ok()
+    }
+
     /// Reports whether the connection is encrypted or stays within this machine.
     pub(crate) fn is_private(&self) -> bool {
         let peer = self.stream.tcp().peer_addr();

@@ -1,13 +1,14 @@
 //! Task that owns a connection: it sends the requests of many callers in one
 //! write, and distributes the answers.
 //!
-//! The task lives as long as callers may send requests, and reconnects when its connection is lost. It
-//! enforces the deadlines itself, because only the task knows whether a request was sent before its deadline,
+//! The task lives as long as callers may send requests, and reconnects when its connection is lost, or when
+//! its node cannot serve (`departures.rs`). It enforces the deadlines itself, because only the task knows whether a request was sent before its deadline,
 //! and a single timer is enough for all requests. If a caller drops its future, its channel is closed: an
 //! unsent request is skipped, and the slot of a sent one is freed by the answer or the deadline.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::backoff::Backoff;
 use crate::call::{Call, Delivery, Undelivered, Waiter, WatchNumber};
 use crate::connection::{Connection, ConnectionError};
+use crate::departures::Departures;
 use crate::endpoint::Dialling;
 use crate::in_flight::InFlight;
 use crate::login::{Credentials, NotOpened};
@@ -38,6 +40,13 @@ const RECONNECT_LONGEST: Duration = Duration::from_secs(1);
 
 /// Signal that all callers are gone.
 struct NobodyCalls;
+
+/// The end of a connection's service.
+enum End {
+    Lost(ConnectionError),
+    /// Its node cannot serve. The next connection is due at this time.
+    Left(Instant),
+}
 
 /// Request that was sent.
 struct Sent {
@@ -72,6 +81,9 @@ struct Lane {
     /// Earliest time of the next connection attempt.
     not_before: Instant,
     backoff: Backoff,
+    departures: Departures,
+    /// The peer of the last connection. If the name has further addresses, the next connection tries those first.
+    last_peer: Option<SocketAddr>,
 }
 
 impl Lane {
@@ -88,6 +100,8 @@ impl Lane {
             part_received_at: None,
             not_before: Instant::now(),
             backoff: Backoff::new(RECONNECT_FIRST, RECONNECT_LONGEST),
+            departures: Departures::new(),
+            last_peer: None,
         }
     }
 
@@ -99,12 +113,17 @@ impl Lane {
             let error = match self.connect().await {
                 Err(NobodyCalls) => return,
                 Ok(Err(error)) => error,
-                Ok(Ok(connection)) => {
+                Ok(Ok(mut connection)) => {
                     self.backoff.reset();
-                    self.silent_since = None;
-                    match self.serve(connection).await {
+                    (self.silent_since, self.last_peer) = (None, connection.socket_address());
+                    match self.serve(&mut connection).await {
                         Err(NobodyCalls) => return,
-                        Ok(error) => error,
+                        Ok(End::Lost(error)) => error,
+                        Ok(End::Left(next)) => {
+                            self.not_before = next;
+                            self.leave(connection);
+                            continue;
+                        }
                     }
                 }
             };
@@ -151,7 +170,7 @@ impl Lane {
             Addresses::resolve(&crate::url::host_and_port(&address)).await
         };
         let addresses = match self.meanwhile(resolving, unresolved).await? {
-            Ok(addresses) => addresses,
+            Ok(addresses) => self.last_peer.into_iter().fold(addresses, Addresses::ending_with),
             Err(source) => return Ok(Err(failed(source))),
         };
         let unconnected = || ConnectionError::ConnectTimedOut {
@@ -206,18 +225,20 @@ impl Lane {
     }
 
     /// Serves calls on a connection until it ends, and returns the reason of the end.
-    async fn serve(&mut self, mut connection: Connection) -> Result<ConnectionError, NobodyCalls> {
+    async fn serve(&mut self, connection: &mut Connection) -> Result<End, NobodyCalls> {
         loop {
-            if let Err(error) = self.send_waiting(&mut connection) {
-                return Ok(error);
+            if let Err(error) = self.send_waiting(connection) {
+                return Ok(End::Lost(error));
             }
             let (deadline, has_room) = (self.next_deadline, self.has_room());
             let buffered = connection.buffered_bytes();
             tokio::select! {
                 moved = connection.drive() => {
                     let has_received = connection.buffered_bytes() > buffered;
-                    if let Err(error) = moved.and_then(|()| self.hand_out(&mut connection)) {
-                        return Ok(error);
+                    match moved.and_then(|()| self.hand_out(connection)) {
+                        Ok(None) => {}
+                        Ok(Some(next)) => return Ok(End::Left(next)),
+                        Err(error) => return Ok(End::Lost(error)),
                     }
                     if has_received && connection.buffered_bytes() > 0 {
                         self.part_received_at = Some(Instant::now());
@@ -225,7 +246,7 @@ impl Lane {
                 }
                 gathered = self.gather(), if has_room => gathered?,
                 () = reached(deadline) => if let ControlFlow::Break(error) = self.expire() {
-                    return Ok(error);
+                    return Ok(End::Lost(error));
                 }
             }
         }
@@ -283,10 +304,14 @@ impl Lane {
         connection.send()
     }
 
-    fn hand_out(&mut self, connection: &mut Connection) -> Result<(), ConnectionError> {
-        let mut is_silent = true;
+    /// Passes on the received answers. Returns the time for a new connection if this one should be given up.
+    fn hand_out(&mut self, connection: &mut Connection) -> Result<Option<Instant>, ConnectionError> {
+        let (mut is_silent, mut next_connection) = (true, None);
         while let Some((id, response)) = connection.next_response()? {
             is_silent = false;
+            if response.outcome.is_err() && next_connection.is_none() {
+                next_connection = self.departures.after(&response, Instant::now());
+            }
             if let Some(number) = WatchNumber::of(id) {
                 self.hand_out_part(number, response, connection);
                 continue;
@@ -299,7 +324,35 @@ impl Lane {
         if !is_silent {
             self.silent_since = (self.in_flight.len() > 0).then(Instant::now);
         }
-        Ok(())
+        Ok(next_connection)
+    }
+
+    /// Gives up a connection. Its watches continue elsewhere, and a task of its own waits for the answers that it still owes.
+    fn leave(&mut self, connection: Connection) {
+        let address = self.address.clone();
+        self.fail_watches(&Arc::new(ConnectionError::Closed { address }));
+        if self.in_flight.len() > 0 {
+            let (_, no_calls) = mpsc::channel(1);
+            let mut rest = Lane::new(self.address.clone(), self.dialling.clone(), no_calls);
+            std::mem::swap(&mut rest.in_flight, &mut self.in_flight);
+            rest.next_deadline = self.next_deadline;
+            tokio::spawn(rest.await_answers(connection));
+        }
+    }
+
+    async fn await_answers(mut self, mut connection: Connection) {
+        while self.in_flight.len() > 0 {
+            tokio::select! {
+                moved = connection.drive() => {
+                    if let Err(error) = moved.and_then(|()| self.hand_out(&mut connection)) {
+                        return self.fail_all(error);
+                    }
+                }
+                () = reached(self.next_deadline) => if let ControlFlow::Break(error) = self.expire() {
+                    return self.fail_all(error);
+                }
+            }
+        }
     }
 
     /// Passes on an event of a watch, or its end. A watch without a reader is cancelled here, because its own
@@ -359,14 +412,18 @@ impl Lane {
         for sent in self.in_flight.remove_where(|_| true) {
             deliver(sent.answer, Err(Undelivered::Unanswered(Arc::clone(&error))));
         }
-        for (_, answers) in std::mem::take(&mut self.watches) {
-            let _ = answers.send(Err(Undelivered::Unanswered(Arc::clone(&error))));
-        }
+        self.fail_watches(&error);
         while let Ok(call) = self.calls.try_recv() {
             self.waiting.push(call);
         }
         self.fail_waiting(&error);
         self.next_deadline = None;
+    }
+
+    fn fail_watches(&mut self, error: &Arc<ConnectionError>) {
+        for (_, answers) in std::mem::take(&mut self.watches) {
+            let _ = answers.send(Err(Undelivered::Unanswered(Arc::clone(error))));
+        }
     }
 
     fn fail_waiting(&mut self, error: &Arc<ConnectionError>) {
@@ -397,6 +454,7 @@ fn deliver(answer: oneshot::Sender<Delivery>, delivery: Delivery) {
 mod tests {
     use std::num::NonZeroUsize;
 
+    use raftkv_protocol::{ErrorCode, Failure};
     use tokio::time::timeout;
 
     use super::*;
@@ -472,6 +530,31 @@ mod tests {
         );
         assert_eq!(awaited, 1);
         assert!(expired > 1);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_moves_later_calls_to_a_new_connection_and_loses_no_earlier_answer() {
+        let (received, mut unanswered) = mpsc::unbounded_channel();
+        let mut count = 0;
+        let server = FakeServer::start(move |request| {
+            count += 1;
+            match count {
+                1 => received.send(request.id).map(|()| Vec::new()).unwrap(),
+                2 => vec![Act::Answer(
+                    request.id,
+                    Err(Failure::new(ErrorCode::NotServing, "sick")),
+                )],
+                _ => vec![Act::Answer(request.id, put_at(3))],
+            }
+        })
+        .await;
+        let client = client_at(server.address(), Silence::default(), PATIENCE);
+        let earlier = tokio::spawn(client.set("earlier", "value").into_future());
+        let id = unanswered.recv().await.unwrap();
+        client.set("later", "value").await.unwrap();
+        assert_eq!(server.seen().connections, 2);
+        server.say(id, put_at(2));
+        earlier.await.unwrap().unwrap();
     }
 
     #[tokio::test]

@@ -88,6 +88,7 @@ pub mod command_line;
 pub mod connection;
 mod coordination;
 mod delete_range;
+mod departures;
 mod endpoint;
 mod endpoints;
 mod error;
