@@ -78,8 +78,8 @@ pub enum Error {
     },
     /// The write was sent, and may or may not have been applied.
     #[error(
-        "the outcome of the write is unknown ({reason}): read the key before writing again, or check the status \
-         after a change of the cluster"
+        "the outcome of the write is unknown ({reason}): if it wrote a key, read that before writing again; if it \
+         changed the members, list them"
     )]
     OutcomeUnknown {
         /// Reason why there is no answer.

@@ -153,12 +153,7 @@ impl NodeHandle {
     ) -> impl Future<Output = Result<Response, Failure>> {
         let (answer, answered) = oneshot::channel();
         let request = request.into();
-        let is_write = match request.last_request() {
-            Request::Write(command) => !command.only_reads(),
-            Request::Roster(roster) => roster.is_change(),
-            Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => true,
-            _ => false,
-        };
+        let effect = Effect::of(request.last_request());
         let put = |request| {
             self.put(Call::new(
                 request,
@@ -175,12 +170,9 @@ impl NodeHandle {
         let put = put.map_err(Box::new);
         async move {
             let number = put.map_err(|failure| *failure)?;
-            answered.await.map_err(|_| {
-                if is_write && self.calls.was_taken(number) {
-                    lost()
-                } else {
-                    stopping()
-                }
+            answered.await.map_err(|_| match effect {
+                Some(effect) if self.calls.was_taken(number) => effect.lost(),
+                _ => stopping(),
             })
         }
     }
@@ -329,12 +321,38 @@ pub(crate) fn stopping() -> Failure {
     )
 }
 
-fn lost() -> Failure {
-    Failure::new(
-        ErrorCode::OutcomeUnknown,
-        "this node stopped before the write was confirmed; it may have been applied, read the key to find \
-         out",
-    )
+/// What a request changes.
+#[derive(Clone, Copy, Debug)]
+enum Effect {
+    Keys,
+    Members,
+    /// The cluster version, or the state of the scrub.
+    Status,
+}
+
+impl Effect {
+    fn of(request: &Request) -> Option<Effect> {
+        match request {
+            Request::Write(command) if !command.only_reads() => Some(Effect::Keys),
+            Request::Roster(roster) if roster.is_change() => Some(Effect::Members),
+            Request::Member(_) => Some(Effect::Members),
+            Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => Some(Effect::Status),
+            _ => None,
+        }
+    }
+
+    /// The failure of a request that the node has taken, and has not answered before its end.
+    fn lost(self) -> Failure {
+        let (what, check) = match self {
+            Effect::Keys => ("write", "read the key"),
+            Effect::Members => ("change", "list the members"),
+            Effect::Status => ("request", "check the status"),
+        };
+        let message = format!(
+            "this node stopped before the {what} was confirmed; it may have been applied, {check} to find out"
+        );
+        Failure::new(ErrorCode::OutcomeUnknown, message)
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use raftkv_client::{Applied, AuthError, AuthFailure, Error, ErrorCode, LeaseId};
+use raftkv_client::{Applied, AuthError, AuthFailure, Error, ErrorCode, LeaseId, UnknownReason};
 use raftkv_tls::mint::MintError;
 use raftkv_tls::token::TokenError;
 use thiserror::Error;
@@ -54,6 +54,8 @@ pub(crate) enum Trouble {
     NotSaved { path: PathBuf, source: Box<Trouble> },
     #[error("the cluster is not ready after {after:?}: {reason}")]
     NotReady { after: Duration, reason: String },
+    #[error("the outcome of the change is unknown ({0}): run kvctl member list before you retry")]
+    MembersUnknown(UnknownReason),
     #[error("the key is empty")]
     EmptyKey,
     #[error("--to must be greater than --from: there is no key between them")]
@@ -185,7 +187,7 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
         Err(Trouble::Auth(AuthFailure::Request(error))) => exit_of(error),
         Err(Trouble::Auth(AuthFailure::Refused(error))) => exit_of_refusal(error),
         Err(Trouble::Auth(_)) => Exit::Usage,
-        Err(Trouble::UserWithoutRoles(_)) => Exit::OutcomeUnknown,
+        Err(Trouble::UserWithoutRoles(_) | Trouble::MembersUnknown(_)) => Exit::OutcomeUnknown,
         Err(Trouble::Specific { exit, .. }) => *exit,
         Err(Trouble::NotSaved { source, .. }) => match &**source {
             Trouble::Client(error) => exit_of(error),

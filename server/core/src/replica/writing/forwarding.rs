@@ -46,6 +46,8 @@ enum Silence {
     /// The connection was lost after the request had been sent.
     Lost,
     TimedOut,
+    /// A node of another cluster has answered at the leader's address.
+    Misdirected,
 }
 
 impl Forwarded {
@@ -92,6 +94,13 @@ impl Forwarded {
                 let why = "the leader did not answer the forwarded request in time";
                 return core.unanswered(write.command.only_reads(), why);
             }
+            (Forwarded::Write(_), Silence::Misdirected) => {
+                mark("forwarded write answered by another cluster");
+                return core.unknown("a node of another cluster answered at the leader's address");
+            }
+            (Forwarded::Change(_), Silence::Misdirected) => {
+                "a node of another cluster answered at the leader's address: check the member list before you retry"
+            }
             (Forwarded::Change(_), Silence::Lost) => {
                 "the connection to the leader was lost after the change was sent: check the member list before \
                  you retry"
@@ -99,10 +108,10 @@ impl Forwarded {
             (Forwarded::Change(_), Silence::TimedOut) => {
                 "the leader did not answer in time: check the member list before you retry"
             }
-            (Forwarded::Raise(_), Silence::Lost | Silence::TimedOut) => {
+            (Forwarded::Raise(_), _) => {
                 "the leader did not answer: check the result with `kvctl cluster-version`"
             }
-            (Forwarded::Scrub(_), Silence::Lost | Silence::TimedOut) => {
+            (Forwarded::Scrub(_), _) => {
                 mark("scrub asked for, outcome unknown");
                 "the leader did not answer: the pass may have started, check the scrub status"
             }
@@ -205,6 +214,9 @@ impl Forwards {
                 }
                 return Some(request);
             }
+            ForwardOutcome::Answered(response) if response.header.cluster != core.header().cluster => {
+                request.give_up(core, Silence::Misdirected, out);
+            }
             ForwardOutcome::Answered(response)
                 if is_write && !is_urgent(&response) && self.unapplied_bytes < MOST_UNAPPLIED_BYTES =>
             {
@@ -267,10 +279,6 @@ impl Forwards {
 /// store may lag, and the header of an answer must not be older than the write that it answers.
 fn passed_on(core: &Core, response: Response) -> Response {
     let mut header = core.header();
-    if response.header.cluster != header.cluster {
-        mark("forwarded write answered by another cluster");
-        return core.unknown("a node of another cluster answered at the leader's address");
-    }
     header.term = header.term.max(response.header.term);
     header.revision = header.revision.max(response.header.revision);
     Response {

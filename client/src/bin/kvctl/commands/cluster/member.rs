@@ -5,7 +5,7 @@ mod set;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use raftkv_client::{Address, Client, Force, Member, MemberCommand, NodeName, Promotion, Reservation};
+use raftkv_client::{Address, Client, Error, Force, Member, MemberCommand, NodeName, Promotion, Reservation};
 use serde_json::json;
 
 use self::set::SetMembers;
@@ -99,6 +99,13 @@ pub(crate) enum Action {
 
 impl MemberArguments {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        self.act(options).await.map_err(|trouble| match trouble {
+            Trouble::Client(Error::OutcomeUnknown { reason }) => Trouble::MembersUnknown(reason),
+            other => other,
+        })
+    }
+
+    async fn act(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client()?;
         let members = match &self.action {
             Action::Set(set) => Some(set.run(&client).await?),
