@@ -1,5 +1,5 @@
-//! Reasons to end a call before its handler does: its deadline, lost permissions, a lost leader, and
-//! the stop of the node.
+//! Reasons to end a call before its handler does: its deadline, lost permissions, a lost leader, a closed gate,
+//! and the stop of the node.
 
 use std::sync::Once;
 use std::time::Duration;
@@ -68,6 +68,9 @@ impl Ending {
         let mut stop = session.service.settings.stop.guard();
         let deadline = tokio::time::sleep_until(self.deadline.unwrap_or_else(Instant::now));
         let leader_lost = session.leader_lost();
+        // Without a leader, a call that waits for a lock keeps its place, as in etcd.
+        let gate = &session.service.node.state().gate;
+        let closed = gate.until(|gate| !gate.admits_clients());
         // A task that has used up its budget would skip the checks, and still send data.
         tokio::task::unconstrained(async {
             tokio::select! {
@@ -75,6 +78,7 @@ impl Ending {
                 // A short write must get its answer, whatever happens to its login.
                 status = session.rights_ended(), if session.needs.is_some() => status,
                 () = stop.begun(), if self.is_endless => errors::STOPPED,
+                () = closed, if self.is_endless => errors::STOPPED,
                 status = leader_lost, if self.is_endless => status,
                 () = deadline, if self.deadline.is_some() => {
                     Status::fixed(Code::DeadlineExceeded, "context deadline exceeded")

@@ -18,6 +18,7 @@ use super::{
     snapshot, txn, watch, websocket,
 };
 use crate::access::{Caller, Login, audit};
+use crate::internal::{Gate, Outage};
 use crate::metrics::{MethodName, RequestKind};
 use crate::runtime::{Transfer, boxed};
 
@@ -268,19 +269,17 @@ impl Method {
         encoding: Encoding,
         mut request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response> {
-        if service.node.state().membership.has_begun() || self.name.service == "grpc.health.v1.Health" {
+        let gate = service.node.state().gate.get();
+        let knows_cluster = !matches!(gate, Gate::Opening | Gate::Closed(Outage::Unformed));
+        if knows_cluster || self.name.service == "grpc.health.v1.Health" {
             return self.call_at_member(service, (credentials, client), encoding, request);
         }
-        let (service, credentials, client) = (service.clone(), credentials.clone(), client.clone());
+        let (service, client) = (service.clone(), client.clone());
         Box::pin(async move {
-            let called = match service.learn_cluster().await {
-                Ok(()) => self.call_at_member(&service, (&credentials, &client), encoding, request),
-                Err(status) => {
-                    discard_refused(&mut request, &service.settings).await;
-                    self.call_as(&service, (Err(status), client), encoding, request)
-                }
-            };
-            called.await
+            service.note_refused(RequestKind::Unread, ErrorCode::NoLeader);
+            discard_refused(&mut request, &service.settings).await;
+            let refused = (Err(errors::NO_LEADER), client);
+            self.call_as(&service, refused, encoding, request).await
         })
     }
 

@@ -177,16 +177,6 @@ impl Service {
             .map_err(errors::of_read)
     }
 
-    /// Waits until the node knows its cluster. A node without a log fails at once.
-    pub(super) async fn learn_cluster(&self) -> Result<()> {
-        // The event loop may not have run yet.
-        self.probe().await?;
-        match self.node.state().membership.has_begun() {
-            true => Ok(()),
-            false => self.catch_up().await.map(drop),
-        }
-    }
-
     pub(super) async fn status(&self) -> Result<(Header, Box<Status>)> {
         match self.ask(Request::Status).await? {
             (header, Answer::Status(status)) => Ok((header, status)),

@@ -1,7 +1,7 @@
 //! One connection: its requests and answers. It records whether it is idle, because idle connections are
 //! closed when the limit is reached ([`Activity`]).
 
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::ops::DerefMut;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use axum::BoxError;
 use axum::body::{Body, Bytes, HttpBody};
 use axum::http::{HeaderName, HeaderValue, Request, Response, Version, header};
 use axum::response::IntoResponse;
@@ -31,7 +32,7 @@ use super::counts::Counts;
 use super::error::HttpError;
 use super::executor::{Executor, with_requests};
 use super::foreign_page;
-use super::newcomer;
+use super::gate;
 use super::pacing::Pacing;
 use super::plain;
 use super::services::Services;
@@ -39,9 +40,9 @@ use super::tls::Transport;
 use crate::access::Caller;
 use crate::config::EtcdPorts;
 use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
-use crate::runtime::{Stop, StopGuard, Transfer, when_woken};
+use crate::runtime::{Stop, StopGuard, Transfer, Visit, when_woken};
 
-/// Time that a stopping server keeps an HTTP/1 connection open. A request that is on its way gets an answer
+/// Time that an HTTP/1 connection stays open after a stop or the gate has sent it away. A request that is on its way gets an answer
 /// with `Connection: close`; a reset would leave its outcome unknown.
 const LAST_REQUEST: Duration = Duration::from_millis(100);
 
@@ -76,8 +77,9 @@ pub(super) struct Connection {
 impl Connection {
     /// Answers the requests of one connection until it or the server ends.
     pub(super) async fn run(self, stream: Box<dyn Transport>, credentials: Caller) -> io::Result<()> {
-        let stream = match self.services.membership() {
-            Some(membership) => newcomer::admit(stream, membership, &self.stop).await?,
+        let visit = self.services.gate().map(|gate| gate.visit());
+        let stream = match &visit {
+            Some(visit) => gate::admit(stream, visit.gate(), &self.stop).await?,
             None => stream,
         };
         let transfer = Transfer::default();
@@ -88,7 +90,7 @@ impl Connection {
             credentials,
             self.counts,
             (self.activity.clone(), transfer.clone()),
-            (self.stop, after_upgrade.clone()),
+            (self.stop, visit.clone(), after_upgrade.clone()),
             self.plain,
         );
         let activity = self.activity;
@@ -104,12 +106,12 @@ impl Connection {
             // With upgrades, the builder would ignore that a connection is restricted to HTTP/1.
             if !self.http.is_http2_available() {
                 let connection = Box::pin(self.http.serve_connection(stream, service));
-                return serve(connection, &activity, self.serving, &self.leaving)
+                return serve(connection, &activity, (self.serving, visit), &self.leaving)
                     .await
                     .map(drop);
             }
             let connection = pin!(self.http.serve_connection_with_upgrades(stream, service));
-            let _serving = serve(connection, &activity, self.serving, &self.leaving).await?;
+            let _serving = serve(connection, &activity, (self.serving, visit), &self.leaving).await?;
             if let Some(socket) = after_upgrade.take() {
                 let _open = OpenRequest::new(&activity);
                 socket.await;
@@ -126,14 +128,23 @@ impl Connection {
 
 /// Speaks HTTP until the connection ends or is upgraded. Returns the guard if the stop still has to wait for it.
 async fn serve(
-    mut connection: Pin<impl DerefMut<Target: GracefulConnection<Error = axum::BoxError>>>,
+    mut connection: Pin<impl DerefMut<Target: GracefulConnection<Error = BoxError>>>,
     activity: &Activity,
-    mut serving: StopGuard,
+    (mut serving, visit): (StopGuard, Option<Visit>),
     leaving: &Semaphore,
 ) -> io::Result<Option<StopGuard>> {
     let is_displaced = {
+        let sent_away = async {
+            match &visit {
+                Some(visit) => visit.sent_away().await,
+                None => pending().await,
+            }
+        };
         let stopped = async {
-            serving.begun().await;
+            tokio::select! {
+                () = serving.begun() => {}
+                () = sent_away => {}
+            }
             if !activity.is_multiplexed() {
                 tokio::time::sleep(LAST_REQUEST).await;
             }
@@ -156,19 +167,19 @@ async fn serve(
         Err(ended) => return ended.map(|()| Some(serving)).map_err(io::Error::other),
     };
     connection.as_mut().graceful_shutdown();
-    if is_displaced {
-        let place = leaving.try_acquire();
-        let time = place.as_ref().map_or(Duration::from_millis(1), |_| LAST_CALLS);
-        let ended = tokio::time::timeout(time, connection.as_mut()).await?;
-        return ended.map(|()| None).map_err(io::Error::other);
+    if !is_displaced {
+        // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
+        let serving = (!activity.is_endless()).then_some(serving);
+        tokio::select! {
+            ended = connection.as_mut() => return ended.map(|()| serving).map_err(io::Error::other),
+            // A client that ignores GOAWAY must not keep its slot from others.
+            () = activity.displaced.notified() => {}
+        }
     }
-    // The node itself ends the watches of `/v1/watch`, so its stop must not wait for them.
-    let serving = (!activity.is_endless()).then_some(serving);
-    connection
-        .as_mut()
-        .await
-        .map(|()| serving)
-        .map_err(io::Error::other)
+    let place = leaving.try_acquire();
+    let time = place.as_ref().map_or(Duration::from_millis(1), |_| LAST_CALLS);
+    let ended = tokio::time::timeout(time, connection.as_mut()).await?;
+    ended.map(|()| None).map_err(io::Error::other)
 }
 
 /// The service of one connection. It counts the answers and records the stage of the connection.
@@ -177,9 +188,9 @@ fn noted(
     credentials: Caller,
     counts: Counts,
     (activity, transfer): (Arc<Activity>, Transfer),
-    (stop, after_upgrade): (Stop, AfterUpgrade),
+    (stop, visit, after_upgrade): (Stop, Option<Visit>, AfterUpgrade),
     plain: Option<Arc<EtcdPorts>>,
-) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = io::Error, Future: Send + 'static>
+) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = BoxError, Future: Send + 'static>
 {
     service_fn(move |mut request: Request<Incoming>| {
         if request.version() == Version::HTTP_2 {
@@ -194,21 +205,29 @@ fn noted(
         if let Some(waiter) = &waiter {
             activity.begin_endless_answer(waiter.clone());
         }
-        let is_last = !activity.is_multiplexed() && stop.has_begun();
+        let is_sent_away = || !is_upgrade && visit.as_ref().is_some_and(Visit::must_end);
+        let is_last = !activity.is_multiplexed() && (stop.has_begun() || is_sent_away());
+        let reset = visit
+            .as_ref()
+            .and_then(|visit| gate::refused_stream(&request, visit.gate()));
         let has_no_chunks = request.version() == Version::HTTP_10;
         let has_body = request.version() != Version::HTTP_2 && !request.body().is_end_stream();
         let hosts = plain.as_ref().map_or(&[][..], |ports| &ports.plain_hosts);
-        let mut answered = match plain::check_host(&request, hosts).and_then(|()| check(&request)) {
-            Ok(()) => services.call(&credentials, &transfer, request),
-            Err(refused) => Box::pin(std::future::ready(refused.into_response())),
+        let answered = match plain::check_host(&request, hosts).and_then(|()| check(&request)) {
+            Ok(()) => match reset {
+                None => Ok(services.call(&credentials, &transfer, request)),
+                Some(reset) => Err(BoxError::from(reset)),
+            },
+            Err(refused) => Ok(Box::pin(std::future::ready(refused.into_response())) as _),
         };
         let counts = counts.clone();
         async move {
+            let mut answered = answered?;
             let mut polls = 0_u8;
             let mut response = poll_fn(|context| {
                 polls = polls.saturating_add(1);
                 match waiter.as_ref().is_some_and(ClientEnd::has_come) {
-                    true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted)),
+                    true => Poll::Ready(Err(io::Error::from(io::ErrorKind::ConnectionAborted))),
                     false => answered.as_mut().poll(context).map(Ok),
                 }
             })

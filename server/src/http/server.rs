@@ -134,8 +134,6 @@ impl HttpServer {
             watches: Permits::new(connections - connections / 4),
             grants: None,
         });
-        let removal = api.node_handle.state().removal.clone();
-        runtime.spawn(drain_after(removal.clone(), drain.clone()));
         runtime.spawn(answers.pass_on());
         runtime.spawn(api.node_handle.clone().wake_the_node());
         for port in ports {
@@ -159,7 +157,7 @@ impl HttpServer {
                     (port.served == Served::All).then(|| api.tls.etcd.clone()),
                 ),
                 settings.access.clone(),
-                (stop.clone(), end.clone(), removal.clone()),
+                (stop.clone(), end.clone()),
             ));
         }
         let (draining, drained) = mpsc::channel();
@@ -281,18 +279,12 @@ impl Entrance {
     }
 }
 
-/// Sends the clients of a removed node to other nodes.
-async fn drain_after(removal: Stop, drain: Stop) {
-    removal.guard().begun().await;
-    drain.begin();
-}
-
 async fn serve(
     mut sockets: Sockets,
-    mut entrance: Entrance,
+    entrance: Entrance,
     (tls, plain): (Option<Arc<Tls>>, Option<Arc<EtcdPorts>>),
     access: Option<Arc<AccessFile>>,
-    (stop, end, removal): (Stop, Stop, Stop),
+    (stop, end): (Stop, Stop),
 ) {
     let (mut listening, leaving) = (stop.guard(), Arc::new(Semaphore::new(MOST_LEAVING)));
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
@@ -304,15 +296,7 @@ async fn serve(
                 entrance.limit.end_overdue(Instant::now());
                 continue;
             }
-            () = listening.begun() => {
-                if end.has_begun() || !removal.has_begun() {
-                    break;
-                }
-                // Probes still learn the reason. A gRPC client cannot connect, and so uses its other endpoints.
-                entrance.http = entrance.single_answer.clone();
-                listening = end.guard();
-                continue;
-            }
+            () = listening.begun() => break,
         };
         let (now, client) = (Instant::now(), stream.client());
         let (activity, from) = (Arc::new(Activity::new(now)), client.0.map(|from| from.ip()));
@@ -377,9 +361,9 @@ async fn run(
     };
     connection.plain = None;
     let trust = Trust::begin(Some(tls));
-    let protocols = match connection.services.membership() {
+    let protocols = match connection.services.gate() {
         _ if !connection.http.is_http2_available() => &[],
-        Some(membership) if !membership.has_begun() => HTTP1_FIRST,
+        Some(gate) if !gate.get().admits_clients() => HTTP1_FIRST,
         _ => PROTOCOLS,
     };
     let stream = super::tls::accept(stream, connection.client.0, tls, protocols).await?;

@@ -17,12 +17,14 @@ use self::seat::Seat;
 use super::api::Api;
 use super::authentication::{self, Challenge, Refusal};
 use super::calls::{Served, router};
+use super::gate::waits_for_opening;
 use super::metered::Meter;
 use super::short_calls::ShortCall;
 use crate::access::{Caller, Login, Users};
 use crate::config::Proxies;
 use crate::etcd;
-use crate::runtime::{MemoryBudget, Stop, Transfer, boxed, discard};
+use crate::internal::Gate;
+use crate::runtime::{MemoryBudget, SharedGate, Stop, Transfer, boxed, discard};
 use crate::transport::{Place, is_tunnel};
 
 pub(super) type Routes = TowerToHyperService<Router>;
@@ -94,8 +96,29 @@ impl Services {
         }
     }
 
-    /// Answers a request. Each one has its own login, because a proxy uses one connection for many clients.
+    /// Answers a request. A node that is about to serve lets it wait before its login, which needs the users.
     pub(super) fn call(
+        &self,
+        credentials: &Caller,
+        client: &Transfer,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response> {
+        let is_opening = |gate: &&Arc<SharedGate>| gate.get() == Gate::Opening;
+        match self.gate().filter(is_opening) {
+            Some(gate) if waits_for_opening(request.uri().path()) => {
+                let (gate, services) = (gate.clone(), self.clone());
+                let (credentials, client) = (credentials.clone(), client.clone());
+                Box::pin(async move {
+                    gate.settled().await;
+                    services.call_now(&credentials, &client, request).await
+                })
+            }
+            _ => self.call_now(credentials, client, request),
+        }
+    }
+
+    /// Each request has its own login, because a proxy uses one connection for many clients.
+    fn call_now(
         &self,
         credentials: &Caller,
         client: &Transfer,
@@ -164,9 +187,9 @@ impl Services {
         &self.api.node_handle.state().users
     }
 
-    /// The event before which gRPC clients are kept away; `None`: the port serves only probes.
-    pub(super) fn membership(&self) -> Option<&Stop> {
-        (self.served == Served::All).then(|| &self.api.node_handle.state().membership)
+    /// The gate of the node; `None`: the connection serves only probes, in any state.
+    pub(super) fn gate(&self) -> Option<&Arc<SharedGate>> {
+        (self.served == Served::All).then(|| &self.api.node_handle.state().gate)
     }
 
     fn call_as(

@@ -71,7 +71,7 @@ impl Rote {
 
     fn deciding(mut decide: impl FnMut(Request) -> Result<Answer, Failure> + Send + 'static) -> Rote {
         let (node_handle, mut calls) = NodeHandle::new(EventQueue::default());
-        node_handle.state().membership.begin();
+        node_handle.state().gate.publish(crate::internal::Gate::Open);
         let (mut batch, batches) = reply_batch();
         let node = async move {
             let mut taken = Vec::new();

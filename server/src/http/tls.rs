@@ -22,7 +22,7 @@ pub(super) const HANDSHAKE_RECORD: u8 = 0x16;
 /// Protocols for ALPN, the preferred one first. A client that offers only others is refused.
 pub(super) const PROTOCOLS: &[&str] = &["h2", "http/1.1", "http/1.0"];
 
-/// The protocols while HTTP/2 has to wait (`newcomer.rs`). Probes and browsers offer both, and gRPC only HTTP/2.
+/// The protocols while HTTP/2 has to wait (`gate.rs`). Probes and browsers offer both, and gRPC only HTTP/2.
 pub(super) const HTTP1_FIRST: &[&str] = &["http/1.1", "http/1.0", "h2"];
 
 /// The answer to plain HTTP. Without it curl and browsers would report a broken connection.

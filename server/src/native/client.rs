@@ -8,20 +8,26 @@ use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use raftkv_protocol::{RequestId, Response, RuleSource};
+use futures_util::future::{BoxFuture, FutureExt};
+use raftkv_protocol::{ErrorCode, Failure, RequestId, Response, RuleSource};
 use raftkv_tls::{Flushed, Stream, common_name};
 use tokio::sync::{Notify, mpsc};
+use tokio::time::sleep;
 
 use super::ListenerContext;
 use super::outbox::Outbox;
 use super::requests::Reader;
 use super::watches::Watches;
 use crate::access::{Caller, Login};
-use crate::runtime::{AnswerQueue, Transfer, when_woken};
-use crate::transport::Slot;
+use crate::runtime::{AnswerQueue, Transfer, Visit, when_woken};
 use crate::transport::handshake::Incoming;
+use crate::transport::{Slot, liveness};
+
+/// Time for which a connection that was sent away still reads and refuses requests. A write that is on its way would
+/// otherwise have an unknown outcome. Clients of release 0.6 avoid the node for twice as long.
+const LAST_REQUESTS: Duration = Duration::from_millis(250);
 
 type Answers = mpsc::UnboundedReceiver<(RequestId, Response)>;
 
@@ -41,16 +47,20 @@ pub(super) struct Connection<'a> {
     room: Notify,
     /// Signals that one of the halves has noticed the end of the login.
     login_ended: Notify,
+    /// `None`: it belongs to a forwarding node, which the gate does not send away.
+    pub(super) visit: Option<Visit>,
+    /// Signals that the client has been refused at a closed gate, and has all its answers.
+    sent_away: Notify,
 }
 
 /// The reasons for which a connection reads no further request.
 enum End {
-    /// The client has to connect again, because its login has ended or its handshake had no cluster.
+    /// The client has to connect again, because its login has ended, its handshake had no cluster, or the node cannot serve.
     Outdated,
     NodeStopped,
     /// The client has closed its direction, or has violated the protocol.
     OfInput(io::Result<()>),
-    /// The client is too slow, or its certificate no longer counts.
+    /// The client is too slow or has vanished, or its certificate no longer counts.
     AtOnce(io::Error),
 }
 
@@ -78,6 +88,8 @@ pub(super) async fn serve(greeted: Greeted, shared: &ListenerContext) -> io::Res
         shared,
         had_cluster: greeted.had_cluster,
         is_forwarder: login.is_none(),
+        visit: login.is_some().then(|| shared.node.state().gate.visit()),
+        sent_away: Notify::new(),
         login: Mutex::new(login.unwrap_or_else(|| anonymous(shared))),
         outbox: Mutex::new(Outbox::new(bounds, &memory, &transfer)),
         watches: Mutex::default(),
@@ -132,6 +144,12 @@ fn describe(stream: &Stream) -> String {
     }
 }
 
+/// Returns whether a failure tells the client to use another node. Only such an answer ends a connection at a closed gate,
+/// so `kvctl status` and stale reads keep theirs.
+fn is_unserved(failure: &Failure) -> bool {
+    matches!(failure.code, ErrorCode::NoLeader | ErrorCode::NotServing)
+}
+
 fn locked<T>(state: &Mutex<T>) -> MutexGuard<'_, T> {
     state.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -165,10 +183,12 @@ impl Connection<'_> {
             () = first.clone().expired() => End::Outdated,
             () = first.lasts_while(|present| self.goes_on_as(present)) => End::Outdated,
             () = self.login_ended.notified() => End::Outdated,
+            () = self.sent_away.notified().then(|()| sleep(LAST_REQUESTS)) => End::Outdated,
             // A client is told in the answer to its next request, because one may be on its way.
             () = self.shared.context.joined(), if !self.had_cluster && self.is_forwarder => End::Outdated,
             () = stop.begun() => End::NodeStopped,
             error = self.transfer.too_slow(self.stream.peer_address()), if !self.is_forwarder => End::AtOnce(error),
+            error = liveness::client_gone(self.stream.tcp()) => End::AtOnce(error),
         }
     }
 
@@ -201,7 +221,7 @@ impl Connection<'_> {
 
     /// Sends answers and the parts of watches, until no more can come.
     async fn write(&self, answers: Answers) -> io::Result<()> {
-        let (mut answers, mut flushed) = (Some(answers), Flushed::All);
+        let (mut answers, mut flushed, mut has_refused) = (Some(answers), Flushed::All, false);
         while answers.is_some() || flushed == Flushed::Part || !self.watches().have_ended() {
             let is_stalled = flushed == Flushed::Part;
             let writable = async {
@@ -212,7 +232,7 @@ impl Connection<'_> {
             };
             tokio::select! {
                 biased;
-                () = poll_fn(|context| self.collect(context, &mut answers)) => {}
+                () = poll_fn(|context| self.collect(context, &mut answers, &mut has_refused)) => {}
                 writable = writable => writable?,
             }
             if self.outbox().take_large_news() {
@@ -224,12 +244,25 @@ impl Connection<'_> {
             if outbox.has_room() {
                 self.room.notify_one();
             }
+            // The client may go on sending until its last answer, so the connection must go on reading.
+            if has_refused && outbox.has_answered_all() {
+                has_refused = false;
+                if self.visit.as_ref().is_some_and(Visit::must_end) {
+                    self.sent_away.notify_one();
+                }
+            }
         }
         Ok(())
     }
 
-    /// Moves what has arrived into the outbox. `answers` becomes `None` after the last one.
-    fn collect(&self, context: &mut Context<'_>, answers: &mut Option<Answers>) -> Poll<()> {
+    /// Moves what has arrived into the outbox. `answers` becomes `None` after the last one, and `has_refused`
+    /// is set if the node could not serve a call or a watch.
+    fn collect(
+        &self,
+        context: &mut Context<'_>,
+        answers: &mut Option<Answers>,
+        has_refused: &mut bool,
+    ) -> Poll<()> {
         let (mut outbox, mut has_news) = (self.outbox(), false);
         while let Some(queue) = answers
             && let Poll::Ready(first) = queue.poll_recv(context)
@@ -243,12 +276,15 @@ impl Connection<'_> {
             for (request, response) in
                 std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()))
             {
+                *has_refused |= response.outcome.as_ref().is_err_and(is_unserved);
                 outbox.answer(request, response);
             }
         }
         let mut parts = Vec::new();
         has_news |= outbox.takes_parts() && self.watches().take_parts(context, &mut parts);
         if !parts.is_empty() {
+            let mut failures = parts.iter().filter_map(|part| part.outcome.as_ref().err());
+            *has_refused |= failures.any(|failure| is_unserved(failure));
             match self.follows_the_users() {
                 true => parts.into_iter().for_each(|part| outbox.add_part(part)),
                 // No later part may follow the gap.

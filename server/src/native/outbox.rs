@@ -85,6 +85,10 @@ impl Outbox {
             && self.unsent.len() < self.most_unsent_bytes
     }
 
+    pub(super) fn has_answered_all(&self) -> bool {
+        self.unanswered == 0
+    }
+
     /// Counts a request that gets one answer. Returns [`Outbox::has_room`].
     pub(super) fn note_request(&mut self) -> bool {
         self.unanswered += 1;

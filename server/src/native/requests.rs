@@ -13,9 +13,10 @@ use raftkv_protocol::{
 use super::client::Connection;
 use crate::access::{Admitted, Login, audit};
 use crate::client::Client;
+use crate::internal::Gate;
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
-use crate::runtime::{AnswerQueue, MemoryBudget, NodeHandle, Recipient, UNCOUNTED_BYTES};
+use crate::runtime::{AnswerQueue, MemoryBudget, NodeHandle, Recipient, SharedGate, UNCOUNTED_BYTES};
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::Read;
 
@@ -102,6 +103,9 @@ impl<'a> Reader<'a> {
                         connection.outbox().hold_until_answer(request.id, held);
                     }
                 }
+                if let Some(gate) = self.opening_gate(&request) {
+                    Box::pin(gate.settled()).await;
+                }
                 if self.take(request) && !connection.outbox().note_request() {
                     connection.wait_for_room().await;
                 }
@@ -121,6 +125,19 @@ impl<'a> Reader<'a> {
             }
             transfer.add(incoming.buffer.bytes.len() - buffered);
         }
+    }
+
+    /// The gate, if the request has to wait because the node is about to serve. After a handshake without a cluster that
+    /// would be in vain, because the client has to connect again.
+    fn opening_gate(&self, request: &ClientRequest) -> Option<&'a SharedGate> {
+        let gate = self.connection.visit.as_ref()?.gate();
+        let is_about_node = || {
+            matches!(
+                request.request,
+                Ok(Request::Status | Request::NodeInfo | Request::Roster(_) | Request::Scrub(_))
+            )
+        };
+        (gate.get() == Gate::Opening && self.connection.had_cluster && !is_about_node()).then_some(gate)
     }
 
     /// Returns whether the request gets one answer through the queue. A watch has its own way.

@@ -17,6 +17,7 @@
 //! ```text
 //! node_handle.rs     requests of other threads; request_queue.rs is their queue
 //! node_state.rs      leader and oldest revision, for other threads
+//! gate.rs            whether the node can serve, for the listeners
 //! inbox.rs           accepts requests, and limits the memory that they use
 //! pending.rs         pending requests, and the receivers of their answers
 //! node_loop.rs       the event loop; watches, reports and samples of the load are in its folder
@@ -32,6 +33,7 @@
 
 mod bodies;
 mod futures;
+mod gate;
 mod inbox;
 mod log_event;
 mod memory;
@@ -50,6 +52,7 @@ mod watch_set;
 
 pub(crate) use bodies::discard;
 pub(crate) use futures::{boxed, when_woken, within};
+pub(crate) use gate::{SharedGate, Visit};
 pub(crate) use inbox::Inbox;
 pub(crate) use log_event::LogEventWriter;
 pub(crate) use memory::{

@@ -214,6 +214,7 @@ impl NodeLoop {
         self.node.poll(now, &mut outputs);
         self.publish_state(now);
         self.publish_users(now);
+        self.publish_gate(now);
         self.publish_watch_start();
         self.answered_at = self.clock.now();
         self.note_applied(now);

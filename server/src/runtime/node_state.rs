@@ -10,7 +10,7 @@ use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Stop;
+use super::{SharedGate, Stop};
 use crate::access::Users;
 use crate::internal::Restart;
 use crate::membership::FIRST_EPOCH;
@@ -68,9 +68,8 @@ pub(crate) struct NodeState {
     cluster_version: AtomicU8,
     member_id: AtomicU64,
     watch_start: Mutex<Option<Header>>,
-    /// Begins when the node knows its cluster; see [`crate::internal::Replica::knows_cluster`].
-    pub(crate) membership: Stop,
-    /// Begins when the node learns that it was removed from its cluster.
+    pub(crate) gate: Arc<SharedGate>,
+    /// Begins when the node learns that it was removed from its cluster. Only the end of the process waits for it.
     pub(crate) removal: Stop,
     /// Whether a removal ends the process. It is set before the event loop starts.
     pub(crate) ends_when_removed: AtomicBool,

@@ -26,6 +26,7 @@
 //! ```text
 //! requests.rs        which part serves a request
 //! starting.rs        requests that wait for the replay of the log, or for the present users
+//! gatekeeper.rs      a node that cannot follow its cluster sends its clients away
 //! apply.rs           carries out a `Ready` of the consensus core
 //! repairing.rs       the start and the end of a repair
 //! pause_detector.rs  time in which the process did not run
@@ -35,6 +36,7 @@
 
 pub(super) mod alarms;
 mod apply;
+mod gatekeeper;
 mod invariants;
 mod pause_detector;
 mod repairing;
@@ -51,6 +53,7 @@ use raftkv_protocol::{Address, ErrorCode, GroupId, NodeId, PeerMessage, RaftMess
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
+use self::gatekeeper::Following;
 use self::pause_detector::PauseDetector;
 use self::starting::{Starting, own_purpose};
 use super::peers::hold_release::HoldRelease;
@@ -59,7 +62,6 @@ use super::peers::{ForLeader, Peers};
 use super::reading::lookups::Lookups;
 use super::reading::ranges::Ranges;
 use super::reading::reads::Reads;
-use super::reading::watches::Watches;
 use super::repair::discarding::Discarding;
 use super::repair::integrity::Integrity;
 use super::repair::state_repair::StateRepair;
@@ -104,7 +106,7 @@ pub(super) struct Formed {
     sendings: Sendings,
     receiving: Receiving,
     backups: Backups,
-    watches: Watches,
+    following: Following,
     integrity: Integrity,
     flushes: FlushCycle,
     former_files: FormerFiles,
@@ -142,7 +144,7 @@ impl Formed {
             sendings: Sendings::default(),
             receiving: Receiving::default(),
             backups: Backups::default(),
-            watches: Watches::default(),
+            following: Following::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
             former_files: FormerFiles::default(),
@@ -553,7 +555,7 @@ impl Formed {
         self.sendings.poll(&mut self.core, now, out);
         self.receiving.poll(&self.core, out);
         self.backups.poll(&self.core, now, out);
-        self.watches.poll(&self.core, now, out);
+        self.keep_gate(now, out);
         for fetch in self.discarding.take_cut(&self.flushes) {
             self.fetched(now, fetch, None, out);
         }
@@ -626,7 +628,7 @@ impl Formed {
             .min(self.ranges.next_deadline())
             .min(self.sendings.next_deadline())
             .min(self.backups.next_deadline())
-            .min(self.watches.next_deadline())
+            .min(self.following.next_deadline())
             .min(self.starting.next_deadline(&self.core))
             .min(self.commit_writes.next_deadline())
     }

@@ -260,6 +260,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a leader with an exhausted disk proposes trims, which expire keys (R104)",
     ),
     (
+        "voters_take_turns_without_a_pause",
+        "two voters without a working quorum hand over to each other every ten seconds (R145)",
+    ),
+    (
+        "stalled_follower_keeps_its_clients",
+        "a follower whose disk hangs accepts calls and watches (R160)",
+    ),
+    (
+        "unheard_leader_counts_as_lost",
+        "an empty node that is cut off only from the leader advises a recovery (R112)",
+    ),
+    (
         "stuck_leader_stays",
         "a leader whose worker hangs keeps leading, unless the log is affected",
     ),

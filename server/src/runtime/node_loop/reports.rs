@@ -104,14 +104,22 @@ impl NodeLoop {
     /// Publishes the applied users, and how far they can be trusted.
     pub(super) fn publish_users(&mut self, now: Time) {
         self.state.users.publish(&self.node, now);
-        // The calls that this releases need those users.
-        if !self.state.membership.has_begun() && self.node.knows_cluster() {
-            self.state.membership.begin();
-        }
         if let Some(file) = &self.context.access
             && self.node.store().map(Store::cluster_version) > Some(ClusterVersion::V1)
         {
             file.share_leases();
+        }
+    }
+
+    /// Publishes the gate. It follows the users, which the calls behind it need. It precedes the outputs, so that
+    /// a client gets GOAWAY before the end of its watches, and does not resume them here.
+    pub(super) fn publish_gate(&self, now: Time) {
+        if self.state.gate.publish(self.node.gate()) && self.shutdown_until.is_none() {
+            let reason = self.node.status(now).not_ready_because;
+            info!(
+                reason,
+                "this node cannot serve, and sends its clients to other nodes"
+            );
         }
     }
 

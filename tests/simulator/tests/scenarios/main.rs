@@ -15,6 +15,7 @@ mod flushes;
 mod forced;
 mod former_places;
 mod founding;
+mod gate;
 mod histories;
 mod homes;
 mod joining;

@@ -114,7 +114,9 @@ fn read_without_a_leader_ends_with_no_leader_after_the_leader_wait() {
     (0..3)
         .filter(|machine| *machine != survivor)
         .for_each(|machine| cluster.kill(machine));
-    cluster.run_for(Duration::from_secs(2));
+    cluster.run_until("it misses the leader", |cluster| {
+        cluster.node(survivor).leader_term(cluster.now).is_none()
+    });
     let asked = cluster.now;
     let token = cluster.ask(survivor, get("k", Consistency::Linearizable));
     assert_eq!(code(&cluster.wait(token)), Some(ErrorCode::NoLeader));

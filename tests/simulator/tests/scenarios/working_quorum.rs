@@ -85,6 +85,31 @@ fn r145_a_leader_whose_quorum_has_a_bad_disk_hands_over_to_a_voter_that_hears_ot
 }
 
 #[test]
+fn r145_two_voters_without_a_working_quorum_take_ever_longer_turns() {
+    for repaired in 0..2 {
+        let (mut cluster, [one, other, behind_one, behind_other, dead]) = started();
+        cluster.kill(dead);
+        cluster.set_apart(&[
+            [one, behind_other],
+            [other, behind_one],
+            [behind_one, behind_other],
+        ]);
+        let full = [behind_one, behind_other];
+        full.into_iter().for_each(|at| nearly_fill_disk(&mut cluster, at));
+        let before = elections(&cluster);
+        cluster.run_for(Duration::from_secs(300));
+        let turns = elections(&cluster) - before;
+        assert!((2..=8).contains(&turns), "{turns} elections");
+
+        // Only one of them sees this repair.
+        cluster.measure(full[repaired], 1 << 40);
+        cluster.run_for(Duration::from_secs(180));
+        assert_eq!(cluster.leader(), Some([one, other][repaired]));
+        write(&mut cluster, one, "after");
+    }
+}
+
+#[test]
 fn r145_a_leader_whose_disk_hangs_stays_if_no_voter_reaches_the_third() {
     for is_deaf in [false, true] {
         let (mut cluster, [leader, lost, follower]) = started();
@@ -133,6 +158,7 @@ fn r64_a_voter_that_may_return_is_not_removed_while_another_has_a_bad_disk() {
             outage(&mut cluster, absent);
             write_and_wait(&mut cluster, leader, 7);
             let response = cluster.call(leader, remove(name(absent + 1)));
+            assert!(refusal(&response).contains("--force"));
             assert!(refusal(&response).contains(&format!("the disk of {}", name(bad + 1))));
         }
     }

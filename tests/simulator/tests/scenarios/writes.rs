@@ -211,11 +211,15 @@ fn without_a_leader_a_write_waits_one_second_and_then_says_so() {
     let mut cluster = Cluster::ready(7);
     let leader = cluster.leader().unwrap();
     let follower = cluster.follower();
-    (0..3)
-        .filter(|machine| *machine != follower)
-        .for_each(|machine| cluster.kill(machine));
-    cluster.run_for(Duration::from_secs(2));
-    assert!(cluster.node(follower).raft().unwrap().leader().is_none());
+    let lose_leader = |cluster: &mut Cluster| {
+        (0..3)
+            .filter(|machine| *machine != follower)
+            .for_each(|machine| cluster.kill(machine));
+        cluster.run_until("it misses the leader", |cluster| {
+            cluster.node(follower).leader_term(cluster.now).is_none()
+        });
+    };
+    lose_leader(&mut cluster);
     let asked = cluster.now;
     let token = cluster.ask(follower, put("k", "v"));
     assert_eq!(code(&cluster.wait(token)), Some(ErrorCode::NoLeader));
@@ -224,7 +228,12 @@ fn without_a_leader_a_write_waits_one_second_and_then_says_so() {
         waited >= Duration::from_secs(1) && waited < Duration::from_millis(1100),
         "{waited:?}"
     );
+    (0..3)
+        .filter(|machine| *machine != follower)
+        .for_each(|machine| cluster.start(machine));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
     // The write succeeds if a leader appears in time.
+    lose_leader(&mut cluster);
     let token = cluster.ask(follower, put("k", "v"));
     cluster.start(leader);
     assert!(cluster.wait(token).outcome.is_ok());
@@ -367,7 +376,9 @@ fn watches_of_a_node_that_is_cut_off_go_elsewhere() {
         })
     };
     cluster.isolate(follower);
-    cluster.run_for(Duration::from_secs(3));
+    cluster.run_until("it misses the leader", |cluster| {
+        cluster.node(follower).leader_term(cluster.now).is_none()
+    });
     let begun = cluster.ask(follower, watch());
     assert!(cluster.answer(begun).is_none(), "an election may take a while");
     cluster.run_for(Duration::from_secs(3));

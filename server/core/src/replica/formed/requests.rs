@@ -8,12 +8,13 @@ use raftkv_protocol::{
 use raftkv_raft::Time;
 
 use super::Formed;
+use super::gatekeeper::Following;
 use crate::replica::peers::{MAX_PENDING, Requested};
-use crate::replica::reading::archiving;
 use crate::replica::reading::consistency::ReadConsistency;
 use crate::replica::reading::lookups::several;
 use crate::replica::reading::ranges::AskedPage;
 use crate::replica::reading::reads::{PendingRead, Wanted};
+use crate::replica::reading::{archiving, watches};
 use crate::replica::shared::core::Ending;
 use crate::replica::shared::outbox::{Asked, Outbox, Ticket};
 use crate::replica::writing::forwarding::Forwarded;
@@ -84,10 +85,13 @@ impl Formed {
             Request::History(history) => {
                 self.take_page_request(now, ticket, AskedPage::History(history, options.client), out)
             }
-            Request::Watch(watch) => {
-                let read = self.watches.take_request(&self.core, ticket, watch, out);
-                read.into_iter().for_each(|read| self.reads.push(read));
-            }
+            Request::Watch(watch) => match self.following.end_of_watches() {
+                Some(end) => out.answer(ticket, self.core.refusal(end.code, &end.message)),
+                None => {
+                    let read = watches::take_request(&self.core, ticket, watch, out);
+                    read.into_iter().for_each(|read| self.reads.push(read));
+                }
+            },
             Request::Backup(BackupRequest::Archive(
                 ref asked @ (ArchiveRequest::Changes(request) | ArchiveRequest::OwnedChanges(request)),
             )) => {
@@ -163,7 +167,8 @@ impl Formed {
     /// See [`Replica::local_watch_start`](crate::internal::Replica::local_watch_start).
     pub(in crate::replica) fn local_watch_start(&self, out: &Outbox) -> Option<Header> {
         let is_caught_up = self.starting.has_caught_up() && self.reads.is_caught_up();
-        self.watches.local_start(&self.core, out).filter(|_| is_caught_up)
+        let follows = self.following == Following::Yes && self.core.raft.leader().is_some();
+        watches::local_start(&self.core, out).filter(|_| is_caught_up && follows)
     }
 
     /// Ends the pending requests, if this node has just found that it must not serve them.
@@ -232,7 +237,7 @@ impl Formed {
                 let lease = lease.map(|lease| self.core.with_promise(now_us, lease));
                 out.answer(read.ticket, self.core.respond(Ok(Answer::Lease(lease))));
             }
-            Wanted::Watch(request) => self.watches.begin(&self.core, read.ticket, *request, out),
+            Wanted::Watch(request) => watches::begin(&self.core, read.ticket, *request, out),
             Wanted::Backup => {
                 self.backups.begin(&mut self.core, now, read.ticket, out);
                 self.open_flushed_backups(out);

@@ -23,6 +23,7 @@ use super::peers::standing::loss::RejoinProgress;
 use super::peers::standing::newcomer::Newcomer;
 use super::repair::donor::Donor;
 use super::shared::input::Input;
+use super::shared::mode::Gate;
 use super::shared::outbox::Outbox;
 use super::shared::warnings::Reported;
 use super::types::config::ReplicaSettings;
@@ -38,6 +39,8 @@ pub struct Replica {
     phase: Phase,
     /// Whether a graceful shutdown has begun.
     is_stopping: bool,
+    /// The time until which the node counts as about to serve; `None`: it has passed, or the node has served.
+    opening_until: Option<Time>,
     /// See `Input::WallClock`.
     wall_origin_us: Option<u64>,
     /// The last `Input::FreeSpace` before the log exists. The first report to the leader needs it, because the
@@ -106,6 +109,11 @@ impl Replica {
                 }
                 self.out.prepend(formed.repair.take_outputs());
             }
+        }
+        if let Some(until) = self.opening_until
+            && (now >= until || self.gate() != Gate::Opening)
+        {
+            self.opening_until = None;
         }
         self.out.drain_into(outputs);
         if let Some(restart) = self.restart().filter(|_| !self.has_left) {

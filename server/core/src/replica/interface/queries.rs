@@ -10,7 +10,7 @@ use super::{Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::formed::alarms::Alarms;
 use crate::replica::peers::standing::loss::RejoinProgress;
-use crate::replica::shared::mode::{Mode, Outage, SHUTTING_DOWN};
+use crate::replica::shared::mode::{Gate, Mode, Outage, SHUTTING_DOWN};
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::restart::Restart;
 use crate::replica::{Backlog, NodeStatistics, Quarantine, ScrubStatus, Warning};
@@ -25,12 +25,42 @@ impl Replica {
         Mode { outage, ..mode }
     }
 
+    /// Whether the node can serve its clients, as of the last poll.
+    #[must_use]
+    pub fn gate(&self) -> Gate {
+        // Before its admission is applied, a node knows neither the data nor who may see it.
+        let outage = match self.formed().filter(|_| self.knows_cluster()) {
+            Some(formed) => match self.mode().outage {
+                Some(outage) => outage,
+                None => return formed.gate(),
+            },
+            None => Outage::Unformed,
+        };
+        let ends_by_itself = matches!(outage, Outage::Unformed | Outage::Restoring | Outage::Suspended);
+        match self.opening_until.is_some() && ends_by_itself && !self.is_rejoining() {
+            true => Gate::Opening,
+            false => Gate::Closed(outage),
+        }
+    }
+
+    /// Returns whether the node was a member, and has lost its log. Its cluster then serves without it.
+    fn is_rejoining(&self) -> bool {
+        match &self.phase {
+            Phase::Newcomer(newcomer) => newcomer.rejoining.cause().is_some(),
+            Phase::Creating { .. } | Phase::Formed(_) => self.rejoin.is_some(),
+        }
+    }
+
     /// The message for clients and operators about an outage.
     pub(super) fn explain(&self, now: Time, outage: Outage) -> String {
         match &self.phase {
             _ if outage == Outage::Stopping => SHUTTING_DOWN.to_owned(),
             Phase::Newcomer(newcomer) => newcomer.explanation(now),
             Phase::Creating { .. } => "the cluster is being formed, retry".to_owned(),
+            Phase::Formed(_) if outage == Outage::Unformed => {
+                "this node is joining its cluster, and has not received the data yet; use another node"
+                    .to_owned()
+            }
             Phase::Formed(formed) => formed.core.explain(outage),
         }
     }

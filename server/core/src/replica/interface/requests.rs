@@ -1,5 +1,7 @@
 //! Acceptance of requests: a replica answers them itself, holds them back, refuses them, or passes them to a part.
 
+use std::time::Duration;
+
 use raftkv_protocol::{Answer, ErrorCode, Failure, Header, Request, Response, ScrubCommand};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{RoleName, Time};
@@ -7,13 +9,19 @@ use raftkv_raft::{RoleName, Time};
 use super::Replica;
 use crate::membership::FIRST_EPOCH;
 use crate::replica::shared::core::Core;
-use crate::replica::shared::mode::Outage;
+use crate::replica::shared::mode::{Gate, Outage};
 use crate::replica::shared::outbox::{Asked, Ticket};
 
 impl Replica {
     /// Handles a request of any protocol.
     pub(super) fn request(&mut self, now: Time, mut asked: Asked) {
-        asked.ticket.start_leader_wait(now, self.settings.leader_wait);
+        // The gate of a node that has caught up is not needed here, and most requests are spared its cost.
+        let gate = (!self.has_caught_up()).then(|| self.gate());
+        let leader_wait = match gate {
+            Some(Gate::Leaderless) => Duration::ZERO,
+            _ => self.settings.leader_wait,
+        };
+        asked.ticket.start_leader_wait(now, leader_wait);
         let must_wait = self
             .formed()
             .is_some_and(|formed| formed.starting.must_wait(&formed.core, now, &asked));
@@ -24,7 +32,9 @@ impl Replica {
         planted!("damaged_node_serves" if outage == Some(Outage::Damaged) => let outage = None);
         // The request can be one for the status, which only a stop prevents.
         let outage = outage.filter(|outage| !must_wait || *outage == Outage::Stopping);
-        let refusal = match outage {
+        let is_joining =
+            gate == Some(Gate::Closed(Outage::Unformed)) && self.about_itself(now, &asked.request).is_none();
+        let refusal = match outage.or(is_joining.then_some(Outage::Unformed)) {
             Some(outage) => Some((outage.code(), self.explain(now, outage))),
             None => self.excess(now, &asked.ticket),
         };

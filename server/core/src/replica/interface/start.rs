@@ -85,11 +85,13 @@ impl Replica {
                 Phase::Formed(Box::new(formed))
             }
         };
+        let opening_until = Some(now.after(settings.leader_wait));
         let mut replica = Replica {
             settings,
             rng,
             phase,
             is_stopping: false,
+            opening_until,
             wall_origin_us: None,
             early_space: None,
             reported: Reported::default(),

@@ -463,8 +463,9 @@ pub(super) fn refused_or_later(reason: &NotProposed) -> Look {
         }
         NotProposed::BadDisk(name) => {
             return Look::Refused(format!(
-                "the disk of {name} hangs or is nearly full, so writes would stop after this change: repair that \
-                 node first; nothing was changed"
+                "the new majority would need the disk of {name}, which hangs or is nearly full, so writes would stop \
+                 after this change; nothing was changed. Repair that node first. If the present majority needs that \
+                 disk too, as after the loss of a voter, `kvctl member remove --force` skips this check"
             ));
         }
     };

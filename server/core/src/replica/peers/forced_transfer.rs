@@ -17,7 +17,8 @@
 //! Leadership never goes to a voter that is known to have trouble, and a node transfers it at
 //! most once per [`INTERVAL`]. A job that is slow everywhere shows in the waits of each node that has tried it. So
 //! it moves leadership at most once to each voter, even if only a leader runs it. Two voters can take turns only
-//! while neither has a working quorum, and lost links hide from each a bad disk that the other needs.
+//! while neither has a working quorum, and lost links hide from each a bad disk that the other needs. Their turns then become
+//! ever longer (`working_quorum.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -198,6 +199,12 @@ pub(super) fn send_waits(core: &Core, now: Time, to: &Address, out: &mut Outbox)
 }
 
 impl Peers {
+    /// Returns whether the leader has reported stuck work.
+    pub(crate) fn is_leader_stuck(&self, core: &Core, now: Time) -> bool {
+        let leader = core.raft.leader();
+        leader.is_some_and(|leader| self.relief.is_stuck(now, leader))
+    }
+
     /// Tells the other voters while work of this node is stuck.
     pub(super) fn report_stuck_work(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         if now < self.relief.report_at || core.waits.stuck(now).is_none() {
@@ -252,6 +259,7 @@ impl Peers {
         }
         if let Some(bridge) = self.relief.bridge.confirmed(now).map(|bridge| bridge.node) {
             if self.relief.hand_over(core, now, bridge) {
+                self.relief.bridge.note_transfer();
                 out.push(Output::LogWarning(
                     "this leader transfers leadership because it reaches too few voters with a working disk: check the \
                      links and disks with `kvctl status`"

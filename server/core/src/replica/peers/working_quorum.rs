@@ -25,6 +25,13 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which each search must have found a bridge.
 const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
 
+/// Number of times that this time doubles while leadership keeps coming back.
+///
+/// The leader A cannot see the disks behind its bridge B, and B cannot see those behind A. If both sides have a bad disk,
+/// each takes the other for a bridge, and every turn costs the clients an election. The turns must not end altogether,
+/// because only a turn shows that the disk on the other side was repaired.
+const MOST_DOUBLINGS: u32 = 4;
+
 // The account of a member misses a dead voter only after this time, also after a start.
 const _: () = assert!(ALIVE.as_micros() + TELL_INTERVAL.as_micros() < CONFIRMED_AFTER.as_micros());
 
@@ -42,12 +49,19 @@ pub(super) struct BridgeSearch {
     next: Time,
     /// The last result, and the time since which each search has had one.
     found: Option<(Bridge, Time)>,
+    /// Number of transfers to a bridge since this node has last led a working quorum.
+    turns: u32,
 }
 
 impl BridgeSearch {
     pub(super) fn confirmed(&self, now: Time) -> Option<&Bridge> {
         let (bridge, since) = self.found.as_ref()?;
-        (now.since(*since) >= CONFIRMED_AFTER).then_some(bridge)
+        (now.since(*since) >= CONFIRMED_AFTER * (1 << self.turns)).then_some(bridge)
+    }
+
+    pub(super) fn note_transfer(&mut self) {
+        planted!("voters_take_turns_without_a_pause" => return);
+        self.turns = MOST_DOUBLINGS.min(self.turns + 1);
     }
 }
 
@@ -113,18 +127,21 @@ impl Peers {
         if now < self.relief.bridge.next {
             return;
         }
-        let since = self.relief.bridge.found.as_ref().map_or(now, |(_, since)| *since);
-        self.relief.bridge = BridgeSearch {
+        let leads = core.raft.role() == RoleName::Leader;
+        let has_quorum = leads && is_quorum(core.raft.configuration(), |node| self.works(core, now, node));
+        let bridge = (leads && !has_quorum)
+            .then(|| self.best_bridge(core, now))
+            .flatten();
+        let search = &mut self.relief.bridge;
+        let since = search.found.as_ref().map_or(now, |(_, since)| *since);
+        *search = BridgeSearch {
             next: now.after(SEARCH_INTERVAL),
-            found: self.best_bridge(core, now).map(|bridge| (bridge, since)),
+            found: bridge.map(|bridge| (bridge, since)),
+            turns: if has_quorum { 0 } else { search.turns },
         };
     }
 
     fn best_bridge(&self, core: &Core, now: Time) -> Option<Bridge> {
-        let works = |node| self.works(core, now, node);
-        if core.raft.role() != RoleName::Leader || is_quorum(core.raft.configuration(), works) {
-            return None;
-        }
         let node = any_successor(&core.raft, now, |peer| {
             self.hears_working_quorum(core, now, peer.peer)
         })?;

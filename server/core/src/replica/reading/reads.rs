@@ -256,14 +256,13 @@ impl Reads {
         self.confirmed.pop_front().map(|(_, batch)| batch.reads)
     }
 
-    /// Removes all reads, because they can not be confirmed any more.
-    fn take_all(&mut self) -> Vec<Ticket> {
-        self.readiness = Readiness::Wanted;
-        let asked = self.asked.drain(..).map(|batch| batch.reads);
-        let confirmed = self.confirmed.drain(..).map(|(_, batch)| batch.reads);
-        let gathering = std::mem::take(&mut self.gathering);
-        let batches = asked.chain(confirmed).chain([gathering]);
-        batches.flatten().map(|read| read.ticket).collect()
+    /// Removes the reads of all clients. Their batches stay, because the node's own readiness can depend on one.
+    pub(crate) fn take_waiting(&mut self) -> Vec<Ticket> {
+        let asked = self.asked.iter_mut().map(|batch| &mut batch.reads);
+        let confirmed = self.confirmed.iter_mut().map(|(_, batch)| &mut batch.reads);
+        let batches = asked.chain(confirmed).chain([&mut self.gathering]);
+        let reads = batches.flat_map(|reads| reads.drain(..));
+        reads.map(|read| read.ticket).collect()
     }
 
     /// Removes the reads that have timed out. Also returns how many of them, the first ones, were not confirmed.
@@ -318,9 +317,12 @@ impl Reads {
 
     /// Ends all reads, because they can not be confirmed any more.
     pub(crate) fn end(&mut self, core: &Core, explanation: &str, out: &mut Outbox) {
-        for ticket in self.take_all() {
+        for ticket in self.take_waiting() {
             out.answer(ticket, core.refusal(ErrorCode::NotServing, explanation));
         }
+        self.readiness = Readiness::Wanted;
+        self.asked.clear();
+        self.confirmed.clear();
     }
 
     /// Ends the reads that have timed out.

@@ -11,6 +11,8 @@
 //! | `Restoring` | yes | yes | when a second node votes |
 //!
 //! Several can hold at once. Then each takes away what it takes alone, and the first one is reported.
+//!
+//! The [`Gate`] is derived from the mode. It tells the driver whether clients should stay at this node.
 
 use raftkv_protocol::ErrorCode;
 use raftkv_protocol::internal::Reason;
@@ -57,6 +59,30 @@ pub enum Outage {
     Suspended,
     /// Its restored cluster waits for a second voter.
     Restoring,
+}
+
+/// Whether the node can serve its clients, and why not. The driver sends them to other nodes when it cannot (R160).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    /// It serves, or waits for an ordinary election.
+    Open,
+    /// It has just started, and is about to found a cluster or to continue a restored one. Calls wait for that.
+    Opening,
+    /// It refuses all requests. A new member counts as [`Outage::Unformed`] until it has applied its own admission.
+    Closed(Outage),
+    /// Its disk hangs while its leader works. It answers only stale reads.
+    Stalled,
+    /// It has had no leader for longer than an ordinary election. It answers only stale reads.
+    Leaderless,
+}
+
+impl Gate {
+    /// Returns whether new connections may stay. A node without a leader cannot know whether the others have one. If they
+    /// have none, its stale reads are the best that a client can get.
+    #[must_use]
+    pub fn admits_clients(self) -> bool {
+        matches!(self, Gate::Open | Gate::Leaderless)
+    }
 }
 
 impl Mode {

@@ -139,6 +139,13 @@ impl Waits {
         self.steps[Work::LogWrite as usize].is_some_and(|(_, since)| now.since(since) >= self.limit)
     }
 
+    /// Returns whether the node has been unable to store or to apply entries for `margin` beyond the limit.
+    pub(crate) fn holds_up_entries(&self, now: Time, margin: Duration) -> bool {
+        let is_stuck = |(_, since)| now.since(since) >= self.limit + margin;
+        self.steps[Work::LogWrite as usize].is_some_and(is_stuck)
+            || self.steps[Work::Apply as usize].is_some_and(is_stuck)
+    }
+
     /// The start of the oldest read that a lagging follower waits for.
     pub(crate) fn reads_since(&self) -> Option<Time> {
         let reads = [Work::LogRead, Work::SnapshotRead].map(|work| self.steps[work as usize]);

@@ -194,7 +194,7 @@ impl Writes {
     }
 
     /// Removes all writes that were not proposed.
-    fn take_unproposed(&mut self) -> Vec<Ticket> {
+    pub(crate) fn take_unproposed(&mut self) -> Vec<Ticket> {
         let fresh = std::mem::take(&mut self.fresh).into_iter();
         let parked = std::mem::take(&mut self.parked).into_iter();
         fresh
@@ -204,6 +204,14 @@ impl Writes {
             .chain(self.surveys.take_all())
             .map(|write| write.ticket)
             .collect()
+    }
+
+    /// Removes the writes that a follower has not forwarded yet, except the renewals of leases.
+    pub(crate) fn take_all_but_renewals(&mut self) -> Vec<Ticket> {
+        let is_other = |write: &mut WaitingWrite| !renewals::is_renewal(write);
+        let fresh = self.fresh.extract_if(.., is_other);
+        let others = fresh.chain(self.parked.extract_if(.., is_other));
+        others.map(|write| write.ticket).collect()
     }
 
     /// Removes all writes that can be tried now, oldest first.

@@ -45,6 +45,10 @@ impl Round {
     }
 }
 
+pub(super) fn is_renewal(write: &WaitingWrite) -> bool {
+    write.command.effort().lane == Lane::Renewals
+}
+
 impl Renewals {
     /// Takes the renewals of `batch` that this leader can promise, and begins their round.
     pub(super) fn promise(

@@ -1,7 +1,8 @@
 //! What a node without a log tells its operator, in its status and its log.
 
-use raftkv_protocol::{Address, ClusterId, FormedIn, Repair};
+use raftkv_protocol::{Address, ClusterId, FormedIn, Member, Repair};
 use raftkv_raft::Time;
+use raftkv_raft::simulation::planted;
 
 use super::super::ALIVE;
 use super::super::decision::{LISTENING, Obstacle, Standing, enumerate};
@@ -13,13 +14,51 @@ use crate::replica::LogEvent;
 impl Newcomer {
     /// Explains why this node does not serve yet, and what to do about it.
     pub(crate) fn explanation(&self, now: Time) -> String {
-        self.rejoining.explanation(now, self.advice(now))
+        match self.cut_off_from_leader(now).zip(self.rejoining.cause()) {
+            Some((obstacle, cause)) => format!("{cause}, so this node rejoins its cluster: {obstacle}"),
+            None => self.rejoining.explanation(now, self.advice(now)),
+        }
     }
 
     /// The repair of a node that was a member.
     pub(crate) fn repair(&self) -> Option<Repair> {
-        self.rejoining
-            .repair(self.polled_at, || self.advice(self.polled_at))
+        let now = self.polled_at;
+        let mut repair = self.rejoining.repair(now, || self.advice(now))?;
+        repair.obstacle = self.cut_off_from_leader(now).or(repair.obstacle);
+        Some(repair)
+    }
+
+    /// Explains that the cluster has a leader, which this node does not hear. Suppose that C has lost its disk, and its
+    /// link to the leader A is down. C hears only B, and so counts no majority. But B has a leader, so the cluster serves,
+    /// and a recovery would create a second one.
+    fn cut_off_from_leader(&self, now: Time) -> Option<String> {
+        planted!("unheard_leader_counts_as_lost" => return None);
+        let (list, formed) = self.contact(now).filter(|_| now >= self.patient_until)?;
+        let accounts = formed.members.iter().filter_map(|member| {
+            let account = self.statements.account(now, member)?;
+            (account.cluster == formed.cluster).then_some((member, account))
+        });
+        let (witness, _) = accounts.clone().find(|(_, account)| account.has_leader)?;
+        let hears_leader = accounts.clone().any(|(_, account)| account.term_start.is_some());
+        let is_silent = |member: &&Member| {
+            member.voter
+                && member.address != self.ours.address
+                && self.statements.at(now, &member.address).is_none()
+        };
+        let silent = Vec::from_iter(
+            formed
+                .members
+                .iter()
+                .filter(is_silent)
+                .map(|member| &*member.name.0),
+        );
+        (list.has_place_of(&self.ours) && !hears_leader && !silent.is_empty()).then(|| {
+            format!(
+                "{} follows a leader, but this node does not hear {}; check the links in both directions",
+                witness.name,
+                silent.join(", ")
+            )
+        })
     }
 
     /// The running member that has answered last.

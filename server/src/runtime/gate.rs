@@ -1,0 +1,156 @@
+//! The [`Gate`] of the node, for the threads that serve clients.
+//!
+//! The replica decides about it, and refuses the calls. The listeners do the rest, because a refusal alone moves no client
+//! that has only one address, or that spreads its calls over all open connections.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use crate::internal::Gate;
+
+/// Longest wait of a call at a node that is about to serve. The replica ends that state earlier, unless it hangs.
+const LONGEST_OPENING: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Position {
+    gate: Gate,
+    /// How often the node has sent its clients away.
+    closings: u64,
+}
+
+/// The gate after the last batch of the event loop.
+#[derive(Debug)]
+pub(crate) struct SharedGate {
+    position: watch::Sender<Position>,
+    /// Each call asks for the gate, and this spares it a lock.
+    is_open: AtomicBool,
+}
+
+impl Default for SharedGate {
+    fn default() -> SharedGate {
+        let (gate, closings) = (Gate::Opening, 0);
+        SharedGate {
+            position: watch::Sender::new(Position { gate, closings }),
+            is_open: AtomicBool::new(false),
+        }
+    }
+}
+
+impl SharedGate {
+    /// Publishes the gate. Returns whether that sends the connected clients away.
+    pub(crate) fn publish(&self, gate: Gate) -> bool {
+        let before = self.get();
+        if gate == before {
+            return false;
+        }
+        let closes = before.admits_clients() && gate != Gate::Open;
+        self.is_open.store(gate == Gate::Open, Ordering::Release);
+        self.position.send_modify(|position| {
+            position.gate = gate;
+            position.closings += u64::from(closes);
+        });
+        closes
+    }
+
+    pub(crate) fn get(&self) -> Gate {
+        match self.is_open.load(Ordering::Acquire) {
+            true => Gate::Open,
+            false => self.position.borrow().gate,
+        }
+    }
+
+    /// Waits until the gate meets a condition.
+    pub(crate) async fn until(&self, is_met: impl Fn(Gate) -> bool) {
+        // `self` owns the sender, so the wait cannot fail.
+        let mut position = self.position.subscribe();
+        let _ = position.wait_for(|position| is_met(position.gate)).await;
+    }
+
+    /// Lets a call wait while the node is about to serve.
+    pub(crate) async fn settled(&self) {
+        let _ = tokio::time::timeout(LONGEST_OPENING, self.until(|gate| gate != Gate::Opening)).await;
+    }
+
+    /// Notes the arrival of a connection.
+    pub(crate) fn visit(self: &Arc<Self>) -> Visit {
+        Visit {
+            gate: self.clone(),
+            closings: self.position.borrow().closings,
+        }
+    }
+}
+
+/// The stay of one connection.
+#[derive(Clone, Debug)]
+pub(crate) struct Visit {
+    gate: Arc<SharedGate>,
+    /// The number of closings before its arrival.
+    closings: u64,
+}
+
+impl Visit {
+    pub(crate) fn gate(&self) -> &SharedGate {
+        &self.gate
+    }
+
+    /// Returns whether the connection ends after its present answer. One that has arrived at a node without a leader
+    /// stays, or all clients of a cluster without a quorum would reconnect for each call.
+    pub(crate) fn must_end(&self) -> bool {
+        match self.gate.get() {
+            Gate::Open => false,
+            gate => !gate.admits_clients() || self.gate.position.borrow().closings != self.closings,
+        }
+    }
+
+    /// Waits until the gate closes behind this connection.
+    pub(crate) async fn sent_away(&self) {
+        let mut position = self.gate.position.subscribe();
+        let _ = position
+            .wait_for(|position| position.closings != self.closings)
+            .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+    use crate::internal::Outage;
+
+    fn open() -> Arc<SharedGate> {
+        let gate = Arc::new(SharedGate::default());
+        gate.publish(Gate::Open);
+        gate
+    }
+
+    fn is_sent_away(visit: &Visit) -> bool {
+        visit.sent_away().now_or_never().is_some()
+    }
+
+    #[test]
+    fn a_node_without_a_leader_sends_each_client_away_once() {
+        let gate = open();
+        let early = gate.visit();
+        assert!(gate.publish(Gate::Leaderless) && !gate.publish(Gate::Leaderless));
+        let late = gate.visit();
+        assert!(early.must_end() && is_sent_away(&early));
+        assert!(!late.must_end() && !is_sent_away(&late));
+        gate.publish(Gate::Closed(Outage::Damaged));
+        assert!(late.must_end() && is_sent_away(&late));
+    }
+
+    #[test]
+    fn a_connection_at_a_closed_gate_gets_one_answer_unless_the_gate_opens_first() {
+        let gate = open();
+        gate.publish(Gate::Stalled);
+        let visit = gate.visit();
+        gate.publish(Gate::Closed(Outage::Damaged));
+        assert!(visit.must_end() && !is_sent_away(&visit));
+        gate.publish(Gate::Open);
+        assert!(!visit.must_end() && !is_sent_away(&visit));
+    }
+}
