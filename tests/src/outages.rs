@@ -15,7 +15,7 @@ use raftkv_harness::{Deadline, HttpClient, NODE_NAMES, Node, NodeFlags, PortBloc
 use raftkv_protocol::NodeId;
 use tempfile::TempDir;
 
-const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 
 /// Interval between attempts to write, and so the resolution of a result.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(20);
@@ -85,11 +85,11 @@ impl fmt::Display for Outage {
 /// A running store. Dropping it stops the nodes and then removes their data: fields are dropped in this order.
 #[derive(Debug)]
 pub struct Store {
-    program: Program,
-    nodes: Vec<Node>,
-    network: Network,
+    pub(crate) program: Program,
+    pub(crate) nodes: Vec<Node>,
+    pub(crate) network: Network,
     _ports: PortBlock,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Store {
@@ -99,13 +99,20 @@ impl Store {
     /// Panics if the cluster does not start.
     #[must_use]
     pub fn start(program: Program, parent: &Path) -> Store {
+        Store::start_with(program, parent, &[])
+    }
+
+    /// Like [`Store::start`], with more flags for each node.
+    pub(crate) fn start_with(program: Program, parent: &Path, more: &[&str]) -> Store {
         let ports = PortBlock::take().unwrap_or_else(|error| panic!("{error}"));
         let directory = tempfile::tempdir_in(parent).expect("a temporary directory");
         let peer_ports: Vec<u16> = (0..NODES).map(|node| ports.port(NODES + node)).collect();
         let network = Network::start(&peer_ports).expect("proxies on free ports");
         let node = |node: usize| {
             let flags = flags(&program, node, (ports.port(node), peer_ports[node]), &network);
-            Node::new(flags, directory.path())
+            let mut node = Node::new(flags, directory.path());
+            node.add_flags(more);
+            node
         };
         let nodes = (0..NODES).map(node).collect();
         let mut store = Store {
@@ -113,7 +120,7 @@ impl Store {
             nodes,
             network,
             _ports: ports,
-            _directory: directory,
+            directory,
         };
         (0..NODES).for_each(|node| store.start_node(node));
         store.wait_until_whole();
@@ -132,7 +139,7 @@ impl Store {
     /// # Panics
     /// Panics if the cluster does not recover.
     pub fn suffer(&mut self, outage: Outage) -> Duration {
-        let leader = wait_for("a leader", give_up(), || self.leader().ok_or("none"));
+        let leader = self.wait_for_leader();
         let victim = match outage.victim {
             Victim::Leader => leader,
             Victim::Follower => (leader + 1) % NODES,
@@ -161,6 +168,14 @@ impl Store {
         let gap = first_write(&self.clients(|_| true)) - begun;
         self.wait_until_whole();
         gap
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    pub(crate) fn wait_for_leader(&self) -> usize {
+        wait_for("a leader", give_up(), || self.leader().ok_or("none"))
     }
 
     fn begin(&mut self, fault: Fault, node: usize) {
@@ -199,7 +214,7 @@ impl Store {
         (0..NODES).filter(|node| is_wanted(*node)).map(client).collect()
     }
 
-    fn status(&self, node: usize) -> Option<Reply> {
+    pub(crate) fn status(&self, node: usize) -> Option<Reply> {
         let reply = self.nodes[node].http().post("/v3/maintenance/status", b"{}");
         reply.ok().filter(|reply| reply.status == 200)
     }

@@ -129,6 +129,8 @@ fn hasleader_outlasts_an_election_and_fails_at_once_after_a_longer_absence() {
                 "etcdserver: no leader"
             );
         }
+        // The first connection has got GOAWAY.
+        let etcd = Etcd::of(&cluster, (leader + 1) % 3).await.requiring_leader();
         // Each call would take 2.5 s if it waited for an election.
         let calls = async {
             for method in ["KV/Range", "KV/Put", "KV/DeleteRange"].repeat(3) {

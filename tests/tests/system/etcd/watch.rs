@@ -127,6 +127,10 @@ fn only_streams_that_require_a_leader_end_with_no_leader() {
                 (Code::Unavailable, format!("etcdserver: {text}"))
             );
         }
+        // The first connection has got GOAWAY.
+        let plain = Etcd::of(&cluster, 0).await;
+        let mut strict = plain.clone();
+        strict.0.metadata.insert("hasleader", "true".parse().unwrap());
         assert_eq!(
             strict.0.stream(WATCH, &Empty {}).await.unwrap_err().message,
             "etcdserver: no leader"

@@ -1,11 +1,10 @@
 //! Syncs that hang, in one thread or in all. A preloaded library holds them.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use raftkv_etcd::messages::{Lease, LeaseResponse};
-use raftkv_harness::{Binaries, Cluster, Deadline, Links, block_on, incompressible, ok, post, wait_for};
+use raftkv_harness::{Cluster, Deadline, Links, block_on, incompressible, ok, post, wait_for};
+use raftkv_tests::hanging_syncs::HangingSyncs;
 
 use super::PROGRESS_SECONDS;
 use crate::etcd::Etcd;
@@ -14,27 +13,13 @@ use crate::etcd::Etcd;
 const VALUES: usize = 120;
 const VALUE_BYTES: usize = 100 << 10;
 
-fn compile_library(directory: &Path) -> PathBuf {
-    let (source, library) = (directory.join("hang.c"), directory.join("hang.so"));
-    std::fs::write(&source, include_str!("hanging_syncs.c")).expect("a file");
-    let compiled = Command::new("cc")
-        .args(["-Wall", "-Wextra", "-Werror", "-shared", "-fPIC", "-o"])
-        .args([&library, &source])
-        .status();
-    assert!(compiled.expect("a C compiler").success());
-    library
-}
-
-/// Starts a cluster. The syncs of a node's `thread` hang while its file exists.
-fn start(nodes: usize, flags: &[&str], thread: &str) -> (Cluster, Vec<PathBuf>) {
+/// Starts a cluster, with a switch for the syncs of each node's `thread`.
+fn start(nodes: usize, flags: &[&str], thread: &str) -> (Cluster, Vec<HangingSyncs>) {
     let mut cluster = Cluster::prepare_with(nodes, Links::Direct, flags);
-    let library = compile_library(cluster.directory());
-    let switches = Vec::from_iter((0..nodes).map(|node| cluster.directory().join(format!("hangs-{node}"))));
+    let switch = |node: usize| HangingSyncs::new(cluster.directory(), &node.to_string());
+    let switches = Vec::from_iter((0..nodes).map(switch));
     for (node, switch) in switches.iter().enumerate() {
-        let mut server = Command::new(&Binaries::get().server);
-        server.env("LD_PRELOAD", &library);
-        server.env("HANGING_THREAD", thread).env("HANGING_SWITCH", switch);
-        cluster.node_mut(node).start_with(server);
+        cluster.node_mut(node).start_with(switch.server(thread));
     }
     cluster.wait_until_ready();
     (cluster, switches)
@@ -46,9 +31,7 @@ fn a_renewed_lease_outlasts_a_stall_of_all_disks(nodes: usize) {
     let kvctl = cluster.kvctl();
     let lease = ok(kvctl.run(&["lease", "grant", "5s"])).trim().to_owned();
     ok(kvctl.run(&["set", "k", "v", "--lease", &lease]));
-    switches
-        .iter()
-        .for_each(|switch| std::fs::write(switch, "").expect("a file"));
+    switches.iter().for_each(HangingSyncs::hold);
     let id = u64::from_str_radix(&lease, 16).expect("hexadecimal digits");
     for round in 0..16 {
         // These pauses are the length of the stall.
@@ -59,9 +42,7 @@ fn a_renewed_lease_outlasts_a_stall_of_all_disks(nodes: usize) {
         assert_eq!(renewed.body["result"]["TTL"], "5", "{renewed:?}");
         ok(kvctl.run(&["lease", "renew", &lease]));
     }
-    switches
-        .iter()
-        .for_each(|switch| std::fs::remove_file(switch).expect("it exists"));
+    switches.iter().for_each(HangingSyncs::release);
     assert_eq!(cluster.set(0, "after", "the stall").status, 200);
     assert_eq!(cluster.get(0, "k").status, 200);
 }
@@ -83,7 +64,7 @@ fn renewals_that_wait_for_the_disk_hold_up_no_other_of_their_stream() {
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
         let id = etcd.grant().await;
-        std::fs::write(&switches[0], "").unwrap();
+        switches[0].hold();
         let mut stream = etcd.keep_alive(1).await;
         (2..=ENDED).for_each(|id| stream.send(&Lease { id }).unwrap());
         for _ in 0..6 {
@@ -93,7 +74,7 @@ fn renewals_that_wait_for_the_disk_hold_up_no_other_of_their_stream() {
             // These pauses make the stall longer than the timeout of a request.
             tokio::time::sleep(Duration::from_millis(500)).await;
         }
-        std::fs::remove_file(&switches[0]).unwrap();
+        switches[0].release();
         for id in 1..=ENDED {
             let ended: LeaseResponse = stream.next().await.unwrap().unwrap();
             assert_eq!((ended.id, ended.ttl), (id, 0));
@@ -105,7 +86,7 @@ fn renewals_that_wait_for_the_disk_hold_up_no_other_of_their_stream() {
 fn leader_whose_flush_hangs_gives_way_and_catches_up_afterwards() {
     let (cluster, switches) = start(3, &["--overlay-mib", "4"], "flush");
     let stuck = cluster.wait_for_leader(Deadline::seconds(PROGRESS_SECONDS));
-    std::fs::write(&switches[stuck], "").unwrap();
+    switches[stuck].hold();
 
     let (client, value) = (cluster.node((stuck + 1) % 3).http(), incompressible(VALUE_BYTES));
     for number in 0..VALUES {
@@ -121,7 +102,7 @@ fn leader_whose_flush_hangs_gives_way_and_catches_up_afterwards() {
     };
     wait_for("the reason", Deadline::seconds(PROGRESS_SECONDS), names_the_flush);
 
-    std::fs::remove_file(&switches[stuck]).unwrap();
+    switches[stuck].release();
     cluster.wait_until_ready();
     cluster.wait_until_caught_up();
     assert_eq!(cluster.get(stuck, &format!("key{}", VALUES - 1)).status, 200);

@@ -8,6 +8,7 @@
 
 mod catch_up;
 mod distance;
+mod gate;
 mod hanging_syncs;
 mod kill9;
 mod partitions;

@@ -60,7 +60,8 @@ fn after_an_outage_only_the_keys_of_running_calls_stay_in_the_queue() {
             .await;
         cluster.network().heal();
         assert_eq!(next_change(&mut queue).await, EventType::Delete);
-        cut_off.put("other", "").await;
+        // The first connection has got GOAWAY, and serves only the call that still waits.
+        Etcd::of(&cluster, follower).await.put("other", "").await;
         let mut left = healthy.range(filled()).await;
         // The keys are named after random ids.
         left.kvs.sort_by_key(|kv| kv.create_revision);
