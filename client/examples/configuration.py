@@ -1,12 +1,12 @@
 """Live configuration: `configuration.py` follows its settings, and sees each transaction as a whole."""
 
-from raftkv import Client
+from raftkv import Client, Prefix
 
 DEFAULTS = {"config/min": "1", "config/max": "4"}
 
 
 def follow(client: Client) -> None:
-    with client.mirror("config/") as config:
+    with client.mirror(Prefix("config/")) as config:
         for view in config:
             settings = DEFAULTS | {key: record.text for key, record in view.items()}
             try:

@@ -4,7 +4,7 @@ import signal
 import sys
 import time
 
-from raftkv import Client, Error
+from raftkv import Client, Error, Prefix
 
 
 def stay_registered(client: Client, key: str, address: str) -> None:
@@ -27,7 +27,7 @@ def register(client: Client, service: str, address: str) -> None:
 
 
 def follow(client: Client, service: str) -> None:
-    with client.mirror(f"service/{service}/") as instances:
+    with client.mirror(Prefix(f"service/{service}/")) as instances:
         for view in instances:
             addresses = sorted(record.text for record in view.values())
             print(f"instances: [{', '.join(addresses)}]", flush=True)

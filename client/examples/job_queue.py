@@ -5,7 +5,7 @@ import re
 import sys
 from contextlib import suppress
 
-from raftkv import Check, Client, ConditionFailed, Op, Record
+from raftkv import Check, Client, ConditionFailed, Op, Prefix, Record
 
 
 def result_of(job: Record) -> Op:
@@ -15,7 +15,7 @@ def result_of(job: Record) -> Op:
 
 
 def work(client: Client) -> None:
-    with client.mirror("queue/") as queue:
+    with client.mirror(Prefix("queue/")) as queue:
         for view in queue:
             if not view:
                 return

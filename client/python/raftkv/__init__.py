@@ -1,9 +1,18 @@
 """Client of raftkv. `Client` blocks, and `AsyncClient` has the same methods for asyncio."""
 
-from ._blocking import Client, Lease, Lock, Mirror, Watch
-from ._client import AsyncClient
+from ._asyncio.client import AsyncClient
+from ._asyncio.lease import AsyncLease
+from ._asyncio.lock import AsyncLock
+from ._asyncio.mirror import AsyncMirror
+from ._asyncio.watch import AsyncWatch
+from ._blocking.client import Client
+from ._blocking.lease import Lease
+from ._blocking.lock import Lock
+from ._blocking.mirror import Mirror
+from ._blocking.watch import Watch
 from ._errors import (
     AccessDenied,
+    Closed,
     Compacted,
     ConditionFailed,
     Error,
@@ -14,12 +23,8 @@ from ._errors import (
     Unavailable,
 )
 from ._keys import Prefix, Range
-from ._lease import AsyncLease
-from ._lock import AsyncLock, Leader
-from ._mirror import AsyncMirror, View
-from ._records import Batch, Change, Event, Listing, Record, Token
+from ._records import Batch, Change, Event, Leader, Listing, Record, Token, View
 from ._txn import Check, Op, OpResult, TxnResult
-from ._watch import AsyncWatch
 
 __all__ = [
     "Client", "AsyncClient", "Prefix", "Range", "Record", "Listing", "Change",
@@ -27,5 +32,5 @@ __all__ = [
     "Watch", "AsyncWatch", "Batch", "Event", "Mirror", "AsyncMirror", "View",
     "Lease", "AsyncLease", "Lock", "AsyncLock", "Token", "Leader",
     "Error", "Unavailable", "OutcomeUnknown", "Refused", "AccessDenied", "Compacted",
-    "ConditionFailed", "NotHeld", "NotAcquired",
+    "ConditionFailed", "NotHeld", "NotAcquired", "Closed",
 ]  # fmt: skip

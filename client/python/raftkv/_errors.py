@@ -1,5 +1,9 @@
 """The errors of calls. Invalid arguments and settings raise `ValueError` or `TypeError` instead."""
 
+import logging
+
+log = logging.getLogger("raftkv")
+
 
 class Error(Exception):
     """The base of all errors of a call."""
@@ -34,6 +38,10 @@ class AccessDenied(Refused):
 
 class Compacted(Refused):
     """History no longer has the revision, or the cluster was restored since."""
+
+
+class Closed(Error):
+    """The client, mirror or watch was closed."""
 
 
 class ConditionFailed(Error):

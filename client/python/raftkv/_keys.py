@@ -1,6 +1,9 @@
 """Keys, values and ranges, and their form in requests and answers."""
 
+import inspect
+import json
 import re
+import warnings
 from base64 import b64decode, b64encode
 from dataclasses import dataclass
 from typing import Any
@@ -53,8 +56,38 @@ def bounds(keys: Keys) -> dict[str, bytes]:
 
 
 def below(prefix: Keys) -> dict[str, bytes]:
-    """Like `bounds`, for calls in which text is a prefix."""
-    return bounds(prefix if isinstance(prefix, Prefix | Range) else Prefix(prefix))
+    """Like `bounds`, for the calls that take plain text for a prefix."""
+    if isinstance(prefix, Prefix | Range):
+        return bounds(prefix)
+    selected = bounds(Prefix(prefix))
+    _deprecate(f"plain text as a prefix is deprecated: write Prefix({prefix!r})")
+    return selected
+
+
+def key_or_range(keys: Keys) -> dict[str, bytes]:
+    """Like `bounds`, for the calls in which text that looks like a prefix is probably meant as one."""
+    selected = bounds(keys)
+    if selected.get("key", b"").endswith(b"/"):
+        key = to_key(selected["key"])
+        end = key + "\0"
+        _deprecate(
+            f"{key!r} is one key here: write Prefix({key!r}) for all keys below it, "
+            f"or Range({key!r}, {end!r}) for only this key"
+        )
+    return selected
+
+
+def _deprecate(message: str) -> None:
+    """Attributes the warning to the caller of the library, because Python's filters go by that module."""
+    frame, level = inspect.currentframe(), 1
+    while frame and frame.f_globals.get("__name__", "").startswith("raftkv."):
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, DeprecationWarning, stacklevel=level)
+
+
+def json_value(value: object) -> str:
+    # Other languages cannot parse NaN and Infinity.
+    return json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 def to_json(fields: dict[str, bytes]) -> Json:

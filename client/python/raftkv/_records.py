@@ -1,7 +1,10 @@
 """What reads and watches return."""
 
+import json
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import datetime
+from typing import Any
 
 from ._keys import Json, from_json, to_bytes, to_json, to_key
 
@@ -29,6 +32,13 @@ class Record:
     def text(self) -> str:
         """The value as UTF-8, with U+FFFD in place of invalid bytes."""
         return self.value.decode(errors="replace")
+
+    def json(self) -> Any:
+        """Returns the value as parsed JSON. Raises `ValueError` if it is something else."""
+        try:
+            return json.loads(self.value)
+        except ValueError as error:
+            raise ValueError(f"the value of {self.key!r} is not JSON: {error}") from None
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +85,34 @@ class Token:
 
     key: str
     revision: int
+
+
+@dataclass(frozen=True, slots=True)
+class Leader:
+    """The holder of a lock, or the leader of an election."""
+
+    token: Token
+    value: str
+    """The value with which it has joined the queue, as UTF-8."""
+
+
+class View(Mapping[str, Record]):
+    """The records of a mirror by key, in no particular order. It never changes, and has only whole transactions."""
+
+    revision: int
+    """The revision of the store that the view shows."""
+
+    def __init__(self, records: dict[str, Record], revision: int) -> None:
+        self._records, self.revision = records, revision
+
+    def __getitem__(self, key: str) -> Record:
+        return self._records[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._records)
+
+    def __len__(self) -> int:
+        return len(self._records)
 
 
 def record_of(document: Json) -> Record:

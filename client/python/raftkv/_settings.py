@@ -4,18 +4,32 @@ import ipaddress
 import math
 import os
 import re
-import ssl
 from base64 import b64encode
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-File = str | os.PathLike[str]
+from ._tls import File, Tls
+
 Login = Callable[[], str]
 """Returns the header field `Authorization` for the next request."""
 
 LOCAL_NODES = "http://localhost:8080,http://localhost:8081,http://localhost:8082"
+
+
+@dataclass(frozen=True, repr=False)
+class Settings:
+    urls: list[str]
+    tls: Tls | None
+    login: Login | None
+    timeout: float
+
+    @property
+    def has_login_files(self) -> bool:
+        """Whether a refused login can be cured while the program runs."""
+        return isinstance(self.login, _TokenFile) or bool(self.tls and self.tls.has_certificate)
 
 
 def _variable(name: str) -> str | None:
@@ -47,28 +61,22 @@ def endpoints_of(endpoints: str | Sequence[str] | None) -> list[str]:
 def _is_url(url: str) -> bool:
     try:
         parts = urlsplit(url)
-        return bool(re.fullmatch(r"https?://[^\s?#]+", url) and parts.hostname and parts.port != 0)
+        return bool(
+            re.fullmatch(r"https?://[^\s?#]+", url) and (parts.hostname or "").encode("idna") and parts.port != 0
+        )
     except ValueError:
         return False
 
 
-def tls_of(endpoints: list[str], ca: File | None, cert: File | None, key: File | None) -> ssl.SSLContext | None:
+def tls_of(endpoints: list[str], ca: File | None, cert: File | None, key: File | None) -> Tls | None:
     ca, cert, key = ca or _variable("TLS_CA"), cert or _variable("TLS_CERT"), key or _variable("TLS_KEY")
     if not (ca or cert or key):
-        return None
+        return Tls(None, None, None) if any(url.startswith("https:") for url in endpoints) else None
     if plain := [url for url in endpoints if url.startswith("http:")]:
         raise ValueError(f"TLS is configured, but {plain[0]} does not use it: name endpoints that begin with https://")
     if bool(cert) != bool(key):
         raise ValueError("a client certificate needs both tls_cert and tls_key (KVCTL_TLS_CERT and KVCTL_TLS_KEY)")
-    setting = "tls_ca (KVCTL_TLS_CA)"
-    try:
-        context = ssl.create_default_context(cafile=ca)
-        setting = "tls_cert or tls_key (KVCTL_TLS_CERT, KVCTL_TLS_KEY)"
-        if cert:
-            context.load_cert_chain(cert, key)
-    except OSError as error:
-        raise ValueError(f"{setting} does not name a usable PEM file: {error.strerror}") from None
-    return context
+    return Tls(ca, cert, key)
 
 
 def login_of(

@@ -1,11 +1,14 @@
 """The conditions, operations and results of transactions."""
 
+import re
+import uuid
 from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Literal
 
-from ._keys import Data, Json, Keys, bounds, to_bytes, to_json
-from ._records import Record, record_of
+from ._http import Request
+from ._keys import Data, Json, Keys, bounds, json_value, key_or_range, to_bytes, to_json
+from ._records import Record, Token, record_of
 
 Relation = Literal["=", "!=", "<", ">"]
 
@@ -66,9 +69,16 @@ class Op:
         return Op({"put": to_json(bounds(key) | {"value": to_bytes(value)}) | lifetime})
 
     @staticmethod
+    def put_json(
+        key: Data, value: object, *, ttl: float | None = None, lease: str | None = None, keep_lifetime: bool = False
+    ) -> "Op":
+        """Sets a key to a value as JSON."""
+        return Op.put(key, json_value(value), ttl=ttl, lease=lease, keep_lifetime=keep_lifetime)
+
+    @staticmethod
     def delete(keys: Keys) -> "Op":
         """Deletes a key or a range."""
-        return Op({"delete": to_json(bounds(keys))})
+        return Op({"delete": to_json(key_or_range(keys))})
 
     @staticmethod
     def increment(key: Data, by: int = 1) -> "Op":
@@ -78,7 +88,7 @@ class Op:
     @staticmethod
     def get(keys: Keys, *, limit: int | None = None) -> "Op":
         """Reads a key or a range, with the changes of earlier operations."""
-        return Op({"get": to_json(bounds(keys)) | {"limit": limit}})
+        return Op({"get": to_json(key_or_range(keys)) | {"limit": limit}})
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,16 +114,26 @@ class TxnResult:
     """One result for each operation that was run."""
 
 
-def txn_json(when: Iterable[Check], then: Iterable[Op], otherwise: Iterable[Op]) -> Json:
-    return {
+def txn_request(
+    when: Iterable[Check],
+    then: Iterable[Op],
+    otherwise: Iterable[Op],
+    guard: Token | None = None,
+    idempotency_key: str | None = None,
+) -> Request:
+    """With a guard, the transaction is nested in one that checks the key of the lock."""
+    if idempotency_key is not None and not re.fullmatch("[!-~]{1,255}", idempotency_key):
+        raise ValueError("an idempotency key must have 1 to 255 visible ASCII characters")
+    body = {
         "compare": [check._json for check in when],
         "then": [op._json for op in then],
         "else": [op._json for op in otherwise],
     }
-
-
-def writes(txn: Json) -> bool:
-    return any("get" not in op for op in txn["then"] + txn["else"])
+    writes = any("get" not in op for op in body["then"] + body["else"])
+    key = (idempotency_key or uuid.uuid4().hex) if writes else None
+    if guard:
+        body = {"compare": [Check.create_revision(guard.key, "=", guard.revision)._json], "then": [{"txn": body}]}
+    return Request("POST", "/v1/txn", {}, body, key, is_key_named=idempotency_key is not None)
 
 
 def op_result_of(document: Json) -> OpResult:

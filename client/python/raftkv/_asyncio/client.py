@@ -1,25 +1,24 @@
-"""The calls of the client, for asyncio. The blocking client runs them in a thread."""
+"""The calls of the client."""
 
-import asyncio
-import re
-import uuid
-from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Self, TypeVar
+import os
+from collections.abc import AsyncGenerator, Iterable, Sequence
+from typing import Any, Self
 
-from ._errors import ConditionFailed, NotHeld
-from ._keys import Data, Json, Keys, below, bounds, to_bytes, to_key
-from ._lease import AsyncLease, grant
-from ._lock import AsyncLock, Leader, hold, leader_of
-from ._mirror import AsyncMirror
-from ._records import Change, Listing, Record, Token, change_of, record_of
-from ._settings import File, endpoints_of, login_of, positive_seconds, tls_of
-from ._transport import Query, Request, Transport
-from ._txn import Check, Op, TxnResult, op_result_of, txn_json, writes
-from ._watch import AsyncWatch, batches
-
-PAGE_KEYS = 1000
-Opened = TypeVar("Opened", bound=AsyncLease | AsyncMirror | AsyncWatch)
+from .._errors import Closed, ConditionFailed, NotHeld
+from .._http import Query, Request
+from .._keys import Data, Json, Keys, Prefix, below, bounds, json_value, key_or_range, to_bytes
+from .._queue import leader_of, prefix_of
+from .._records import Change, Leader, Listing, Record, Token, change_of, record_of
+from .._settings import Settings, endpoints_of, login_of, positive_seconds, tls_of
+from .._tls import File
+from .._txn import Check, Op, TxnResult, op_result_of, txn_request
+from . import runtime
+from .block import AsyncBlock
+from .lease import AsyncLease, grant
+from .lock import AsyncLock, acquire
+from .mirror import AsyncMirror, open_mirror
+from .transport import AsyncTransport
+from .watch import AsyncWatch, open_watch
 
 
 class AsyncClient:
@@ -38,16 +37,27 @@ class AsyncClient:
         tls_cert: File | None = None,
         tls_key: File | None = None,
     ) -> None:
-        """`endpoints` are the URLs of the HTTP ports of all nodes. `timeout` limits each request with its retries.
+        """`endpoints` are URLs of HTTP ports: one for each node, or one that leads to all of them.
 
-        A missing argument comes from kvctl's variable, such as `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. The default
-        endpoints are those of `raftkv dev`. A token file is read for each request.
+        `timeout` limits each request with its retries. A missing argument comes from kvctl's variable, such as
+        `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. The default endpoints are those of `raftkv dev`. The token file and the
+        files for TLS can be replaced while the program runs.
         """
-        nodes = endpoints_of(endpoints)
-        tls = tls_of(nodes, tls_ca, tls_cert, tls_key)
-        login = login_of(nodes, token, token_file, user, password)
-        self._transport = Transport(nodes, tls, login, positive_seconds("timeout", timeout))
-        self._open: set[AsyncLease | AsyncMirror | AsyncWatch] = set()
+        urls = endpoints_of(endpoints)
+        tls = tls_of(urls, tls_ca, tls_cert, tls_key)
+        login = login_of(urls, token, token_file, user, password)
+        self._begin(Settings(urls, tls, login, positive_seconds("timeout", timeout)))
+
+    @classmethod
+    def _without_variables(cls, url: str) -> Self:
+        client = cls.__new__(cls)
+        client._begin(Settings([url], tls=None, login=None, timeout=10))
+        return client
+
+    def _begin(self, settings: Settings) -> None:
+        self._settings = settings
+        self._transports: dict[int, AsyncTransport] = {}
+        self._is_closed = False
 
     async def __aenter__(self) -> Self:
         return self
@@ -57,11 +67,9 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Ends all leases, locks, watches and mirrors, and closes the connections."""
-        self._transport.is_closing = True
-        try:
-            await asyncio.gather(*(each._close() for each in self._open))
-        finally:
-            await self._transport.close()
+        self._is_closed = True
+        if transport := self._transports.get(os.getpid()):
+            await transport.close()
 
     async def get(
         self, key: Data, *, revision: int | None = None, ago: float | None = None, stale: bool = False
@@ -75,6 +83,11 @@ class AsyncClient:
         kvs = (await self._read("/v1/kv", query))["kvs"]
         return record_of(kvs[0]) if kvs else None
 
+    async def get_json(self, key: Data, default: Any = None) -> Any:
+        """Returns the value of a key as parsed JSON, or `default` if the key is missing."""
+        record = await self.get(key)
+        return record.json() if record else default
+
     async def list(
         self,
         prefix: Keys,
@@ -86,9 +99,9 @@ class AsyncClient:
         ago: float | None = None,
         stale: bool = False,
     ) -> Listing:
-        """Returns the records of a prefix or `Range` in the order of their keys. A failure never returns a part."""
+        """Returns the records of a `Prefix` or `Range` in the order of their keys. A failure returns no part."""
         query = below(prefix) | {"reverse": reverse, "keys_only": keys_only} | _state(revision, ago, stale)
-        pages = [page async for page in self._pages("/v1/kv", "kvs", query, limit)]
+        pages = [page async for page in self._transport().pages("/v1/kv", "kvs", query, limit)]
         return Listing([record_of(kv) for page in pages for kv in page["kvs"]], pages[0]["revision"])
 
     async def scan(
@@ -96,17 +109,17 @@ class AsyncClient:
     ) -> AsyncGenerator[Record, None]:
         """Like `list`, with one page in memory at a time. All pages have one revision; a failure raises an error."""
         query = below(prefix) | {"keys_only": keys_only} | _state(revision, ago, False)
-        async for page in self._pages("/v1/kv", "kvs", query, None):
+        async for page in self._transport().pages("/v1/kv", "kvs", query):
             for kv in page["kvs"]:
                 yield record_of(kv)
 
     async def count(self, prefix: Keys) -> int:
-        """Returns the number of keys in a prefix or `Range`."""
+        """Returns the number of keys in a `Prefix` or `Range`."""
         return int((await self._read("/v1/kv", below(prefix) | {"count_only": True}))["count"])
 
     async def history(self, key: Data, *, limit: int | None = None) -> AsyncGenerator[Change, None]:
         """Yields the changes of a key that history still has, newest first."""
-        async for page in self._pages("/v1/history", "changes", bounds(key), limit):
+        async for page in self._transport().pages("/v1/history", "changes", bounds(key), limit):
             for change in page["changes"]:
                 yield change_of(to_bytes(key), change)
 
@@ -129,6 +142,23 @@ class AsyncClient:
         """
         put = Op.put(key, value, ttl=ttl, lease=lease, keep_lifetime=keep_lifetime)
         return (await self.transact(when=_unchanged(key, if_revision), then=[put], guard=guard)).revision
+
+    async def set_json(
+        self,
+        key: Data,
+        value: object,
+        *,
+        ttl: float | None = None,
+        lease: str | None = None,
+        keep_lifetime: bool = False,
+        if_revision: int | None = None,
+        guard: Token | None = None,
+    ) -> int:
+        """Like `set`, and stores the value as JSON."""
+        text = json_value(value)
+        return await self.set(
+            key, text, ttl=ttl, lease=lease, keep_lifetime=keep_lifetime, if_revision=if_revision, guard=guard
+        )
 
     async def delete(self, keys: Keys, *, if_revision: int | None = None, guard: Token | None = None) -> int:
         """Deletes a key, a `Prefix` or a `Range` atomically, and returns the number of deleted keys."""
@@ -153,14 +183,8 @@ class AsyncClient:
         Without `otherwise`, a failed check raises `ConditionFailed`. For 24 hours, a repeated call with the same
         `idempotency_key` returns the first result, so it is safe even after `OutcomeUnknown`.
         """
-        if idempotency_key is not None and not re.fullmatch("[!-~]{1,255}", idempotency_key):
-            raise ValueError("an idempotency key must have 1 to 255 visible ASCII characters")
-        body = txn_json(when, then, otherwise or ())
-        key = (idempotency_key or uuid.uuid4().hex) if writes(body) else None
-        if guard:
-            body = {"compare": [Check.create_revision(guard.key, "=", guard.revision)._json], "then": [{"txn": body}]}
-        request = Request("POST", "/v1/txn", {}, body, key, is_key_named=idempotency_key is not None)
-        answer = branch = await self._transport.call(request)
+        request = txn_request(when, then, otherwise or (), guard, idempotency_key)
+        answer = branch = await self._transport().call(request)
         if guard:
             if not answer["succeeded"]:
                 raise NotHeld(f"the lock with the token {guard.revision} is no longer held; nothing was changed")
@@ -169,95 +193,75 @@ class AsyncClient:
             raise ConditionFailed("the condition did not hold; nothing was changed", "revision_mismatch")
         return TxnResult(branch["succeeded"], answer["revision"], [op_result_of(each) for each in branch["results"]])
 
-    @asynccontextmanager
-    async def watch(
-        self, keys: Keys, *, start_revision: int | None = None, snapshot: bool = False
-    ) -> AsyncIterator[AsyncWatch]:
+    def watch(self, keys: Keys, *, start_revision: int | None = None, snapshot: bool = False) -> AsyncBlock[AsyncWatch]:
         """Watches a key, a `Prefix` or a `Range`, from the start of the block or from `start_revision` on.
 
         With `snapshot`, the first batch is the current state. The watch reconnects without a time limit. It raises
         `Compacted` if history no longer has changes that it has missed.
         """
-        query = bounds(keys) | {"start_revision": start_revision, "snapshot": snapshot}
-        stream = batches(self._transport, query, self._transport.timeout)
-        async with self._closing(AsyncWatch(await anext(stream), stream)) as watch:
-            yield watch
+        query = key_or_range(keys) | {"start_revision": start_revision, "snapshot": snapshot}
+        return AsyncBlock(lambda: open_watch(self._transport(), query))
 
-    @asynccontextmanager
-    async def mirror(self, prefix: Keys) -> AsyncIterator[AsyncMirror]:
-        """Reads a prefix or `Range` into memory, and keeps the copy up to date until the end of the block."""
-        async with self._closing(AsyncMirror(self._transport, below(prefix))) as mirror:
-            await mirror._wait_beyond(0)
-            yield mirror
+    def mirror(self, prefix: Keys) -> runtime.Opening[AsyncMirror]:
+        """Reads a `Prefix` or `Range` into memory, and keeps the copy up to date until it or the client is closed.
 
-    @asynccontextmanager
-    async def lease(self, ttl: float = 10) -> AsyncIterator[AsyncLease]:
+        Used as a context manager, the mirror is closed at the end of the block.
+        """
+        query = below(prefix)
+        return runtime.opening(lambda: open_mirror(self._transport, query))
+
+    def lease(self, ttl: float = 10) -> AsyncBlock[AsyncLease]:
         """Grants a lease and renews it. The end of the block revokes it, which deletes its keys."""
-        async with self._closing(await grant(self._transport, positive_seconds("ttl", ttl))) as lease:
-            yield lease
+        positive_seconds("ttl", ttl)
+        return AsyncBlock(lambda: grant(self._transport(), ttl))
 
-    @asynccontextmanager
-    async def lock(
+    def lock(
         self, name: Data, *, value: Data = "", ttl: float = 10, timeout: float | None = None
-    ) -> AsyncIterator[AsyncLock]:
+    ) -> AsyncBlock[AsyncLock]:
         """Waits for a lock in the order of arrival, and holds it until the end of the block.
 
         A crashed holder loses it after `ttl`. The wait raises `NotAcquired` after `timeout`, which can be 0, and
         `NotHeld` if the lease of this client is lost. Others see `value` in `leader`.
         """
-        prefix = _queue(name)
-        async with self.lease(ttl) as lease:
-            key = prefix + lease.id
-            lock = AsyncLock(Token(key, await self.set(key, value, lease=lease.id)), lease)
-            async with self.mirror(prefix) as queue, hold(prefix, lock, queue, timeout):
-                yield lock
+        prefix = prefix_of(name)
+        positive_seconds("ttl", ttl)
+        return AsyncBlock(lambda: acquire(self._transport(), prefix, value, ttl, timeout))
 
     def campaign(
         self, name: Data, value: Data, *, ttl: float = 10, timeout: float | None = None
-    ) -> AbstractAsyncContextManager[AsyncLock]:
+    ) -> AsyncBlock[AsyncLock]:
         """Waits until this client leads an election, and resigns at the end of the block. It is a `lock`."""
         return self.lock(name, value=value, ttl=ttl, timeout=timeout)
 
     async def leader(self, name: Data) -> Leader | None:
         """Returns the leader of an election or the holder of a lock, or `None`."""
-        prefix = _queue(name)
-        return leader_of(prefix, (await self.list(prefix)).records)
+        prefix = prefix_of(name)
+        return leader_of(prefix, (await self.list(Prefix(prefix))).records)
 
     async def observe(self, name: Data) -> AsyncGenerator[Leader | None, None]:
         """Yields the result of `leader`, at first and whenever it changes. A slow reader skips leaders."""
-        prefix = _queue(name)
+        prefix = prefix_of(name)
         last: object = ...
-        async with self.mirror(prefix) as queue:
+        async with self.mirror(Prefix(prefix)) as queue:
             async for view in queue:
                 if (leader := leader_of(prefix, view.values())) != last:
                     last = leader
                     yield leader
 
-    @asynccontextmanager
-    async def _closing(self, opened: Opened) -> AsyncIterator[Opened]:
-        self._open.add(opened)
-        try:
-            yield opened
-        finally:
-            # The release of a lock continues after a cancellation, and `close` waits for it.
-            ending = asyncio.create_task(opened._close())
-            ending.add_done_callback(lambda _: self._open.remove(opened))
-            await asyncio.shield(ending)
+    def _transport(self) -> AsyncTransport:
+        """Returns the connections of this process. They are made on first use, and so again after a fork."""
+        process = os.getpid()
+        if process not in self._transports and not self._is_closed:
+            self._transports.setdefault(process, AsyncTransport(self._settings))
+            # The id of an ancestor that has ended can be given to a child of this process.
+            for other in self._transports.copy().keys() - {process}:
+                self._transports.pop(other, None)
+        if self._is_closed:
+            raise Closed("the client is closed")
+        return self._transports[process]
 
     async def _read(self, path: str, query: Query) -> Json:
-        return await self._transport.call(Request("GET", path, query))
-
-    async def _pages(self, path: str, field: str, query: Query, limit: int | None) -> AsyncIterator[Json]:
-        if limit is not None and limit < 1:
-            raise ValueError(f"limit must be at least 1, or None for no limit, not {limit}")
-        cursor = None
-        while limit != 0:
-            size = min(limit or PAGE_KEYS, PAGE_KEYS)
-            page = await self._read(path, {**query, "limit": size, "cursor": cursor})
-            yield page
-            if (cursor := page["cursor"]) is None:
-                return
-            limit = limit and limit - len(page[field])
+        return await self._transport().call(Request("GET", path, query))
 
 
 def _state(revision: int | None, ago: float | None, stale: bool) -> Json:
@@ -267,9 +271,3 @@ def _state(revision: int | None, ago: float | None, stale: bool) -> Json:
 
 def _unchanged(keys: Keys, revision: int | None) -> Iterable[Check]:
     return () if revision is None else [Check.mod_revision(keys, "=", revision)]
-
-
-def _queue(name: Data) -> str:
-    if not name:
-        raise ValueError("the name of the lock or election is empty")
-    return f"{to_key(name)}/"

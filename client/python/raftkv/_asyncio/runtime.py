@@ -1,0 +1,163 @@
+"""Tasks, waits and sockets for asyncio. `_blocking/runtime.py` has the same names for threads.
+
+All time-outs are seconds, and can be infinite. A socket operation raises `TimeoutError` at its time-out.
+"""
+
+import asyncio
+import concurrent.futures
+import math
+import socket
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Generator
+from contextlib import suppress
+from typing import Any, Generic, Protocol, TypeVar
+
+from .._endpoint import Address, addresses_of
+
+Work = Callable[[], Coroutine[Any, Any, None]]
+sleep = asyncio.sleep
+# The event loop holds only weak references to its tasks.
+_tasks: set[asyncio.Task[None]] = set()
+
+
+class Closable(Protocol):
+    async def close(self) -> None: ...
+
+
+Opened = TypeVar("Opened", bound=Closable)
+
+
+def _limit(timeout: float) -> asyncio.Timeout:
+    return asyncio.timeout(timeout if timeout < math.inf else None)
+
+
+def _spawn(work: Work) -> asyncio.Task[None]:
+    task = asyncio.get_running_loop().create_task(work())
+    _tasks.add(task)
+    task.add_done_callback(_tasks.discard)
+    return task
+
+
+class Task:
+    """Work in the background."""
+
+    def __init__(self, work: Work) -> None:
+        self._task = _spawn(work)
+
+    def cancel(self) -> None:
+        self._task.cancel()
+
+    async def finish(self) -> None:
+        """Waits for the end of a cancelled task, so that the event loop can be closed."""
+        await asyncio.wait([self._task])
+
+
+async def shield(work: Work) -> None:
+    """Runs a clean-up that continues if the caller is cancelled."""
+    await asyncio.shield(_spawn(work))
+
+
+def close_at_exit(transport: Closable) -> None:
+    """Does nothing, because no event loop runs at the end of the program."""
+
+
+class Signal:
+    """Tells those who wait for a condition that it may have changed."""
+
+    def __init__(self) -> None:
+        self._changed = asyncio.Event()
+
+    def notify(self) -> None:
+        self._changed.set()
+        self._changed.clear()
+
+    async def wait_for(self, condition: Callable[[], object], timeout: float = math.inf) -> bool:
+        with suppress(TimeoutError):
+            async with _limit(timeout):
+                while not condition():
+                    await self._changed.wait()
+        return bool(condition())
+
+    def wait_if_blocking(self, condition: Callable[[], object]) -> None:
+        """Does nothing, because a function without `async` must not hold up the event loop."""
+
+
+class Slots:
+    """A semaphore."""
+
+    def __init__(self, count: int) -> None:
+        self._free = asyncio.Semaphore(count)
+        self._loop = asyncio.get_running_loop()
+
+    async def acquire(self, timeout: float) -> bool:
+        if asyncio.get_running_loop() is not self._loop:
+            raise RuntimeError("the client was used in another event loop: create a client for each loop")
+        with suppress(TimeoutError):
+            async with _limit(timeout):
+                return await self._free.acquire()
+        return False
+
+    def release(self) -> None:
+        self._free.release()
+
+
+class Opening(Generic[Opened]):
+    """The result of a call that is used either with `await` or with `async with`."""
+
+    def __init__(self, open: Callable[[], Awaitable[Opened]]) -> None:
+        self._open = open
+
+    def __await__(self) -> Generator[Any, None, Opened]:
+        return self._open().__await__()
+
+    async def __aenter__(self) -> Opened:
+        self._opened = await self._open()
+        return self._opened
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._opened.close()
+
+
+def opening(open: Callable[[], Awaitable[Opened]]) -> Opening[Opened]:
+    return Opening(open)
+
+
+async def resolve(host: str, port: int, timeout: float) -> list[Address]:
+    with suppress(socket.gaierror):
+        return addresses_of(host, port, socket.AI_NUMERICHOST)
+    # The executor of asyncio would refuse this work once the main thread has ended.
+    found: concurrent.futures.Future[list[Address]] = concurrent.futures.Future()
+    found.set_running_or_notify_cancel()
+
+    def look_up() -> None:
+        try:
+            found.set_result(addresses_of(host, port))
+        except Exception as error:
+            found.set_exception(error)
+
+    threading.Thread(target=look_up, name="raftkv-resolver", daemon=True).start()
+    async with _limit(timeout):
+        return await asyncio.wrap_future(found)
+
+
+def new_socket(family: int) -> socket.socket:
+    sock = socket.socket(family)
+    sock.setblocking(False)
+    return sock
+
+
+async def connect(sock: socket.socket, address: tuple[Any, ...], timeout: float) -> None:
+    async with _limit(timeout):
+        await asyncio.get_running_loop().sock_connect(sock, address)
+
+
+async def send(sock: socket.socket, data: bytes, timeout: float) -> None:
+    async with _limit(timeout):
+        await asyncio.get_running_loop().sock_sendall(sock, data)
+
+
+async def receive(sock: socket.socket, size: int, timeout: float) -> bytes:
+    # A read returns at once if data has arrived. Without this, a busy watch could keep the loop from renewing leases.
+    await asyncio.sleep(0)
+    async with _limit(timeout):
+        return await asyncio.get_running_loop().sock_recv(sock, size)

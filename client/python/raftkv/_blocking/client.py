@@ -1,0 +1,270 @@
+# Generated from _asyncio/client.py by generate_blocking.py. Edit that file instead.
+"""The calls of the client."""
+
+import os
+from collections.abc import Generator, Iterable, Sequence
+from typing import Any, Self
+
+from .._errors import Closed, ConditionFailed, NotHeld
+from .._http import Query, Request
+from .._keys import Data, Json, Keys, Prefix, below, bounds, json_value, key_or_range, to_bytes
+from .._queue import leader_of, prefix_of
+from .._records import Change, Leader, Listing, Record, Token, change_of, record_of
+from .._settings import Settings, endpoints_of, login_of, positive_seconds, tls_of
+from .._tls import File
+from .._txn import Check, Op, TxnResult, op_result_of, txn_request
+from . import runtime
+from .block import Block
+from .lease import Lease, grant
+from .lock import Lock, acquire
+from .mirror import Mirror, open_mirror
+from .transport import Transport
+from .watch import Watch, open_watch
+
+
+class Client:
+    """A client of one cluster. It connects on demand, and is a context manager. All durations are seconds."""
+
+    def __init__(
+        self,
+        endpoints: str | Sequence[str] | None = None,
+        *,
+        timeout: float = 10,
+        token: str | None = None,
+        token_file: File | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        tls_ca: File | None = None,
+        tls_cert: File | None = None,
+        tls_key: File | None = None,
+    ) -> None:
+        """`endpoints` are URLs of HTTP ports: one for each node, or one that leads to all of them.
+
+        `timeout` limits each request with its retries. A missing argument comes from kvctl's variable, such as
+        `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. The default endpoints are those of `raftkv dev`. The token file and the
+        files for TLS can be replaced while the program runs.
+        """
+        urls = endpoints_of(endpoints)
+        tls = tls_of(urls, tls_ca, tls_cert, tls_key)
+        login = login_of(urls, token, token_file, user, password)
+        self._begin(Settings(urls, tls, login, positive_seconds("timeout", timeout)))
+
+    @classmethod
+    def _without_variables(cls, url: str) -> Self:
+        client = cls.__new__(cls)
+        client._begin(Settings([url], tls=None, login=None, timeout=10))
+        return client
+
+    def _begin(self, settings: Settings) -> None:
+        self._settings = settings
+        self._transports: dict[int, Transport] = {}
+        self._is_closed = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Ends all leases, locks, watches and mirrors, and closes the connections."""
+        self._is_closed = True
+        if transport := self._transports.get(os.getpid()):
+            transport.close()
+
+    def get(
+        self, key: Data, *, revision: int | None = None, ago: float | None = None, stale: bool = False
+    ) -> Record | None:
+        """Returns the record of a key, or `None`.
+
+        `revision` or `ago` selects a past state. `stale` accepts the state of one node, which can be old.
+        """
+        start = bounds(to_bytes(key))["key"]
+        query = {"from": start, "to": start + b"\0"} | _state(revision, ago, stale)
+        kvs = (self._read("/v1/kv", query))["kvs"]
+        return record_of(kvs[0]) if kvs else None
+
+    def get_json(self, key: Data, default: Any = None) -> Any:
+        """Returns the value of a key as parsed JSON, or `default` if the key is missing."""
+        record = self.get(key)
+        return record.json() if record else default
+
+    def list(
+        self,
+        prefix: Keys,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        revision: int | None = None,
+        ago: float | None = None,
+        stale: bool = False,
+    ) -> Listing:
+        """Returns the records of a `Prefix` or `Range` in the order of their keys. A failure returns no part."""
+        query = below(prefix) | {"reverse": reverse, "keys_only": keys_only} | _state(revision, ago, stale)
+        pages = [page for page in self._transport().pages("/v1/kv", "kvs", query, limit)]
+        return Listing([record_of(kv) for page in pages for kv in page["kvs"]], pages[0]["revision"])
+
+    def scan(
+        self, prefix: Keys, *, keys_only: bool = False, revision: int | None = None, ago: float | None = None
+    ) -> Generator[Record, None, None]:
+        """Like `list`, with one page in memory at a time. All pages have one revision; a failure raises an error."""
+        query = below(prefix) | {"keys_only": keys_only} | _state(revision, ago, False)
+        for page in self._transport().pages("/v1/kv", "kvs", query):
+            for kv in page["kvs"]:
+                yield record_of(kv)
+
+    def count(self, prefix: Keys) -> int:
+        """Returns the number of keys in a `Prefix` or `Range`."""
+        return int((self._read("/v1/kv", below(prefix) | {"count_only": True}))["count"])
+
+    def history(self, key: Data, *, limit: int | None = None) -> Generator[Change, None, None]:
+        """Yields the changes of a key that history still has, newest first."""
+        for page in self._transport().pages("/v1/history", "changes", bounds(key), limit):
+            for change in page["changes"]:
+                yield change_of(to_bytes(key), change)
+
+    def set(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        lease: str | None = None,
+        keep_lifetime: bool = False,
+        if_revision: int | None = None,
+        guard: Token | None = None,
+    ) -> int:
+        """Sets a key, and returns the new revision.
+
+        The key ends after `ttl` or with `lease`. A write removes both, unless it has `keep_lifetime`.
+        `if_revision` raises `ConditionFailed` unless it is the key's `mod_revision`; 0 requires a missing key.
+        `guard` raises `NotHeld` unless the lock of this token is still held.
+        """
+        put = Op.put(key, value, ttl=ttl, lease=lease, keep_lifetime=keep_lifetime)
+        return (self.transact(when=_unchanged(key, if_revision), then=[put], guard=guard)).revision
+
+    def set_json(
+        self,
+        key: Data,
+        value: object,
+        *,
+        ttl: float | None = None,
+        lease: str | None = None,
+        keep_lifetime: bool = False,
+        if_revision: int | None = None,
+        guard: Token | None = None,
+    ) -> int:
+        """Like `set`, and stores the value as JSON."""
+        text = json_value(value)
+        return self.set(
+            key, text, ttl=ttl, lease=lease, keep_lifetime=keep_lifetime, if_revision=if_revision, guard=guard
+        )
+
+    def delete(self, keys: Keys, *, if_revision: int | None = None, guard: Token | None = None) -> int:
+        """Deletes a key, a `Prefix` or a `Range` atomically, and returns the number of deleted keys."""
+        done = self.transact(when=_unchanged(keys, if_revision), then=[Op.delete(keys)], guard=guard)
+        return done.results[0].count
+
+    def increment(self, key: Data, by: int = 1, *, guard: Token | None = None) -> int:
+        """Adds to the decimal number in a key, and returns the sum. A missing key counts as 0."""
+        return (self.transact(then=[Op.increment(key, by)], guard=guard)).results[0].value
+
+    def transact(
+        self,
+        *,
+        when: Iterable[Check] = (),
+        then: Iterable[Op] = (),
+        otherwise: Iterable[Op] | None = None,
+        guard: Token | None = None,
+        idempotency_key: str | None = None,
+    ) -> TxnResult:
+        """Runs `then` atomically if all checks hold, and else `otherwise`.
+
+        Without `otherwise`, a failed check raises `ConditionFailed`. For 24 hours, a repeated call with the same
+        `idempotency_key` returns the first result, so it is safe even after `OutcomeUnknown`.
+        """
+        request = txn_request(when, then, otherwise or (), guard, idempotency_key)
+        answer = branch = self._transport().call(request)
+        if guard:
+            if not answer["succeeded"]:
+                raise NotHeld(f"the lock with the token {guard.revision} is no longer held; nothing was changed")
+            branch = answer["results"][0]["txn"]
+        if not branch["succeeded"] and otherwise is None:
+            raise ConditionFailed("the condition did not hold; nothing was changed", "revision_mismatch")
+        return TxnResult(branch["succeeded"], answer["revision"], [op_result_of(each) for each in branch["results"]])
+
+    def watch(self, keys: Keys, *, start_revision: int | None = None, snapshot: bool = False) -> Block[Watch]:
+        """Watches a key, a `Prefix` or a `Range`, from the start of the block or from `start_revision` on.
+
+        With `snapshot`, the first batch is the current state. The watch reconnects without a time limit. It raises
+        `Compacted` if history no longer has changes that it has missed.
+        """
+        query = key_or_range(keys) | {"start_revision": start_revision, "snapshot": snapshot}
+        return Block(lambda: open_watch(self._transport(), query))
+
+    def mirror(self, prefix: Keys) -> runtime.Opening[Mirror]:
+        """Reads a `Prefix` or `Range` into memory, and keeps the copy up to date until it or the client is closed.
+
+        Used as a context manager, the mirror is closed at the end of the block.
+        """
+        query = below(prefix)
+        return runtime.opening(lambda: open_mirror(self._transport, query))
+
+    def lease(self, ttl: float = 10) -> Block[Lease]:
+        """Grants a lease and renews it. The end of the block revokes it, which deletes its keys."""
+        positive_seconds("ttl", ttl)
+        return Block(lambda: grant(self._transport(), ttl))
+
+    def lock(self, name: Data, *, value: Data = "", ttl: float = 10, timeout: float | None = None) -> Block[Lock]:
+        """Waits for a lock in the order of arrival, and holds it until the end of the block.
+
+        A crashed holder loses it after `ttl`. The wait raises `NotAcquired` after `timeout`, which can be 0, and
+        `NotHeld` if the lease of this client is lost. Others see `value` in `leader`.
+        """
+        prefix = prefix_of(name)
+        positive_seconds("ttl", ttl)
+        return Block(lambda: acquire(self._transport(), prefix, value, ttl, timeout))
+
+    def campaign(self, name: Data, value: Data, *, ttl: float = 10, timeout: float | None = None) -> Block[Lock]:
+        """Waits until this client leads an election, and resigns at the end of the block. It is a `lock`."""
+        return self.lock(name, value=value, ttl=ttl, timeout=timeout)
+
+    def leader(self, name: Data) -> Leader | None:
+        """Returns the leader of an election or the holder of a lock, or `None`."""
+        prefix = prefix_of(name)
+        return leader_of(prefix, (self.list(Prefix(prefix))).records)
+
+    def observe(self, name: Data) -> Generator[Leader | None, None, None]:
+        """Yields the result of `leader`, at first and whenever it changes. A slow reader skips leaders."""
+        prefix = prefix_of(name)
+        last: object = ...
+        with self.mirror(Prefix(prefix)) as queue:
+            for view in queue:
+                if (leader := leader_of(prefix, view.values())) != last:
+                    last = leader
+                    yield leader
+
+    def _transport(self) -> Transport:
+        """Returns the connections of this process. They are made on first use, and so again after a fork."""
+        process = os.getpid()
+        if process not in self._transports and not self._is_closed:
+            self._transports.setdefault(process, Transport(self._settings))
+            # The id of an ancestor that has ended can be given to a child of this process.
+            for other in self._transports.copy().keys() - {process}:
+                self._transports.pop(other, None)
+        if self._is_closed:
+            raise Closed("the client is closed")
+        return self._transports[process]
+
+    def _read(self, path: str, query: Query) -> Json:
+        return self._transport().call(Request("GET", path, query))
+
+
+def _state(revision: int | None, ago: float | None, stale: bool) -> Json:
+    milliseconds = None if ago is None else f"{round(ago * 1000)}ms"
+    return {"revision": revision, "ago": milliseconds, "consistency": "stale" if stale else None}
+
+
+def _unchanged(keys: Keys, revision: int | None) -> Iterable[Check]:
+    return () if revision is None else [Check.mod_revision(keys, "=", revision)]

@@ -1,0 +1,69 @@
+"""An endpoint is a URL. Behind it can be one node or many: a load balancer, or a name with several addresses."""
+
+import socket
+import time
+from collections import deque
+from typing import Any, Generic, Protocol, TypeVar
+from urllib.parse import quote, urlsplit
+
+Address = tuple[int, tuple[Any, ...]]
+"""An address family, and an address in the form of `socket.connect`."""
+
+
+def addresses_of(host: str, port: int, flags: int = 0) -> list[Address]:
+    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
+    return [(family, address) for family, _, _, _, address in found]
+
+
+class Reusable(Protocol):
+    def is_usable(self) -> bool: ...
+    def close(self) -> None: ...
+
+
+Pooled = TypeVar("Pooled", bound=Reusable)
+
+
+class Endpoint(Generic[Pooled]):
+    """A URL with its idle connections. Each change of its state is one atomic operation, so threads can share it."""
+
+    def __init__(self, url: str) -> None:
+        parts = urlsplit(url)
+        self.url, self.is_secure = url, parts.scheme == "https"
+        self.host = (parts.hostname or "").encode("idna").decode()
+        self.port = parts.port or (443 if self.is_secure else 80)
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        self.authority = f"{host}:{parts.port}" if parts.port else host
+        self.path = quote(parts.path, safe="/%:")
+        self._idle: deque[Pooled] = deque()
+        self._failed_at: dict[Address, float] = {}
+
+    def take_idle(self) -> Pooled | None:
+        while connection := self._pop():
+            if connection.is_usable():
+                return connection
+            connection.close()
+        return None
+
+    def keep_idle(self, connection: Pooled) -> None:
+        self._idle.append(connection)
+
+    def close_idle(self) -> None:
+        while connection := self._pop():
+            connection.close()
+
+    def avoid(self, address: Address) -> None:
+        """Makes the address the last choice for new connections."""
+        self._failed_at[address] = time.monotonic()
+
+    def in_order(self, addresses: list[Address]) -> list[Address]:
+        """Sorts the present addresses of the name by preference, and forgets the others."""
+        failed_at = {address: self._failed_at.get(address, 0) for address in addresses}
+        for address in self._failed_at.copy().keys() - failed_at.keys():
+            self._failed_at.pop(address, None)
+        return sorted(failed_at, key=failed_at.__getitem__)
+
+    def _pop(self) -> Pooled | None:
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return None
