@@ -65,9 +65,10 @@ class Task:
             work()
 
     def _before_and_after_wait(self, interrupt: Callable[[], None] | None) -> None:
-        # Unlike a thread, a greenlet survives a fork. It must not do the parent's work a second time.
-        if self._process != os.getpid():
-            raise _Cancelled
+        # Unlike a thread, a greenlet survives a fork. It must not do the parent's work a second time. It cannot end
+        # either: `threading` has forgotten it in the child, and would print an error.
+        while self._process != os.getpid():
+            time.sleep(3600)
         with self._mutex:
             self._interrupt = interrupt
             if self._is_cancelled:
