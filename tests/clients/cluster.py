@@ -15,7 +15,11 @@ from typing import Any
 BINARIES = Path(os.environ["BINARIES"])
 WORK = Path(os.environ["WORK"])
 # An address of its own keeps this run away from the ports of other tests.
-HOST = f"127.{random.randrange(1, 255)}.{random.randrange(256)}.{random.randrange(1, 255)}"
+_network = f"127.{random.randrange(1, 255)}.{random.randrange(256)}"
+HOSTS = [f"{_network}.{number}" for number in random.sample(range(1, 255), 3)]
+HOST = HOSTS[0]
+NAME = "cluster.test"
+"""A host name for `HOSTS`, in the processes that machine.py prepares."""
 _ports = iter(range(random.randrange(30100, 32000), 32768))
 _processes: list[asyncio.subprocess.Process] = []
 
@@ -54,7 +58,7 @@ async def kvctl(*arguments: object, variables: dict[str, str] | None = None, inp
     return output.decode()
 
 
-def _free_address() -> str:
+def free_address() -> str:
     for port in _ports:
         with suppress(OSError), socket.socket() as probe:
             probe.bind((HOST, port))
@@ -63,34 +67,43 @@ def _free_address() -> str:
 
 
 class Cluster:
-    def __init__(self, name: str, size: int, *, is_secure: bool = False) -> None:
+    def __init__(self, name: str, size: int, client_certificates: str | None = None) -> None:
+        """With `client_certificates`, which is "optional" or "required", the cluster uses TLS."""
         self.directory = WORK / name
         self.directory.mkdir()
-        self.addresses = [_free_address() for _ in range(size)]
-        self.urls = [f"{'https' if is_secure else 'http'}://{address}" for address in self.addresses]
+        self.addresses = [free_address() for _ in range(size)]
+        self.urls = [f"{'https' if client_certificates else 'http'}://{address}" for address in self.addresses]
         self.nodes: dict[str, asyncio.subprocess.Process] = {}
-        self._peers = {f"node{number}": _free_address() for number in range(size)}
-        self._variables = {"KVCTL_ENDPOINTS": ",".join(self._peers.values())}
-        self._is_secure = is_secure
+        self.listeners = [free_address() for _ in range(size)]
+        self.advertised = self.listeners
+        """The addresses at which the nodes reach each other."""
+        self._variables = {"KVCTL_ENDPOINTS": ",".join(self.listeners)}
+        self._client_certificates = client_certificates
 
     async def start(self) -> None:
-        flags: list[object] = []
-        if self._is_secure:
-            files = self.directory
-            await kvctl("certificate", "node", "node0", "--host", HOST, "--directory", files)
-            for user in ("root", "alice"):
-                await kvctl("certificate", "client", user, "--directory", files)
-            flags = ["--tls-ca", files / "ca.pem", "--tls-cert", files / "node0.pem", "--tls-key", files / "node0.key"]
-            flags += ["--tls-client-certificates", "optional"]
-            for setting, file in {"CA": "ca.pem", "CERT": "root.pem", "KEY": "root.key"}.items():
-                self._variables[f"KVCTL_TLS_{setting}"] = str(files / file)
-        for (node, listen), http in zip(self._peers.items(), self.addresses, strict=True):
-            peers = ",".join(f"{other}={address}" for other, address in self._peers.items() if other != node)
-            own = ["--id", node, "--listen", listen, "--http", http, "--data-dir", self.directory / node]
+        peers = {f"node{number}": address for number, address in enumerate(self.advertised)}
+        for node, listen, http in zip(peers, self.listeners, self.addresses, strict=True):
+            flags = ["--id", node, "--listen", listen, "--advertise", peers[node], "--http", http]
+            flags += ["--data-dir", str(self.directory / node), *await self._tls_flags(node)]
+            if others := ",".join(f"{other}={address}" for other, address in peers.items() if other != node):
+                flags += ["--peers", others]
             with open(self.directory / f"{node}.log", "w") as log:
-                command = [BINARIES / "server", *own, *flags, *(["--peers", peers] if peers else [])]
+                command = [BINARIES / "server", *flags]
                 self.nodes[node] = await start(*command, variables={"RAFTKV_THREADS": "1"}, stdout=log, stderr=log)
+        if self._client_certificates:
+            for user in ("root", "alice"):
+                await kvctl("certificate", "client", user, "--directory", self.directory)
+            for setting, file in {"CA": "ca.pem", "CERT": "root.pem", "KEY": "root.key"}.items():
+                self._variables[f"KVCTL_TLS_{setting}"] = str(self.directory / file)
         await self.kvctl("status", "--wait", "120s")
+
+    async def _tls_flags(self, node: str) -> list[str]:
+        if not self._client_certificates:
+            return []
+        files = self.directory
+        await kvctl("certificate", "node", node, "--host", f"{HOST},{NAME}", "--directory", files)
+        flags = [f"--tls-ca={files}/ca.pem", f"--tls-cert={files}/{node}.pem", f"--tls-key={files}/{node}.key"]
+        return [*flags, "--tls-client-certificates", self._client_certificates]
 
     async def call(self, method: str, path: str, body: dict[str, Any] | None) -> dict[str, Any]:
         """Sends a request past the proxy, and without a library under test."""

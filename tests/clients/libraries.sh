@@ -7,14 +7,15 @@ fingerprint() { cat "$@" | sha256sum | cut -c 1-16; }
 
 # from_npm FOLDER FINGERPRINT: installs the locked packages of a folder of the repository.
 from_npm() { cp "$sources/$1"/package{,-lock}.json . && npm ci --silent --ignore-scripts --no-audit --no-fund; }
-from_requirements() { from_pypi --no-deps --requirement "$sources/tests/clients/requirements.txt"; }
+# from_requirements FOLDER FINGERPRINT: the same for Python.
+from_requirements() { from_pypi --no-deps --requirement "$sources/$1/requirements.txt"; }
 
 need_dependencies() {
     if ! { command -v npm && node -e 'process.exit(+(parseInt(process.versions.node) < 20))'; } >/dev/null; then
         skip "Node.js 20 or later with npm is missing"
     fi
     python3 -c 'import sys; sys.exit(sys.version_info < (3, 11))' || skip "Python 3.11 or later is missing"
-    cached clients-python from_requirements "$(fingerprint tests/clients/requirements.txt)"
+    cached clients-python from_requirements tests/clients "$(fingerprint tests/clients/requirements.txt)"
     cached clients-node from_npm client/typescript "$(fingerprint client/typescript/package-lock.json)"
 }
 
@@ -41,7 +42,7 @@ install_libraries() {
 # Sets `libraries` to a directory in which the present sources are installed.
 need_libraries() {
     need_dependencies
-    cached clients-libraries install_libraries "$(fingerprint client/python/{pyproject.toml,raftkv/*.py} \
+    cached clients-libraries install_libraries "$(fingerprint client/python/{pyproject.toml,raftkv/{,*/}*.py} \
         client/typescript/{*.json,src/*.ts,examples/*.ts} tests/clients/drivers/driver.ts docs/typescript.md)"
     # shellcheck disable=SC2034
     libraries=$cache/clients-libraries

@@ -9,6 +9,7 @@ import signal
 import sys
 import time
 import traceback
+from collections.abc import Awaitable
 
 from cluster import Cluster, kill_all
 from proxy import Proxy
@@ -18,9 +19,14 @@ from trial import SCENARIOS, Scenario, Trial
 TRIAL_SECONDS = 180
 # More would overload a busy machine: attempts would time out, and their retries would add to the load.
 PARALLEL_SCENARIOS = 8
+# Each host starts several interpreters.
+PARALLEL_HOSTS = 3
 # A scenario that affects a whole cluster, or uses fixed keys, has one of its own.
-SIZES = {"shared": 3, "failing": 3, "compacted": 1, "secure": 1, "queue": 1}
-places = asyncio.Semaphore(PARALLEL_SCENARIOS)
+SIZES = {"shared": 3, "failing": 3, "divided": 3, "mutual": 3}
+SIZES |= {"compacted": 1, "secure": 1, "tokens": 1, "queue": 1, "single": 1}
+CLIENT_CERTIFICATES = {"secure": "optional", "tokens": "optional", "mutual": "required"}
+links: dict[Cluster, Proxy] = {}
+places, host_places = asyncio.Semaphore(PARALLEL_SCENARIOS), asyncio.Semaphore(PARALLEL_HOSTS)
 numbers = itertools.count(100)
 
 
@@ -30,7 +36,8 @@ async def run(scenario: Scenario, language: str, driver: Driver, cluster: Cluste
         await (proxy := Proxy(cluster.addresses)).start()
         try:
             async with asyncio.timeout(TRIAL_SECONDS):
-                await scenario.run(Trial(language, driver, cluster, proxy, f"trial{next(numbers)}", barrier))
+                name = f"trial{next(numbers)}"
+                await scenario.run(Trial(language, driver, cluster, proxy, name, barrier, links.get(cluster)))
             print(f"ok      {title}, {time.monotonic() - begun:.0f} s", flush=True)
             return True
         except Exception:
@@ -40,12 +47,22 @@ async def run(scenario: Scenario, language: str, driver: Driver, cluster: Cluste
 
 
 async def run_in_all(scenario: Scenario, drivers: dict[str, Driver], cluster: Cluster) -> list[bool]:
-    async with places:
+    async with host_places if scenario.is_host else places:
         barrier = asyncio.Barrier(len(drivers))
         return await asyncio.gather(*(run(scenario, *each, cluster, barrier) for each in drivers.items()))
 
 
-async def main(pattern: str) -> bool:
+async def start_cluster(name: str) -> Cluster:
+    cluster = Cluster(name, SIZES[name], CLIENT_CERTIFICATES.get(name))
+    if name == "divided":
+        links[cluster] = Proxy(cluster.listeners)
+        await links[cluster].start()
+        cluster.advertised = [url.removeprefix("http://") for url in links[cluster].urls]
+    await cluster.start()
+    return cluster
+
+
+async def main(pattern: str, wants_hosts: bool) -> bool:
     loop, task = asyncio.get_running_loop(), asyncio.current_task()
     assert task
     loop.add_signal_handler(signal.SIGTERM, task.cancel)
@@ -54,20 +71,22 @@ async def main(pattern: str) -> bool:
     chosen = [
         (scenario, languages)
         for scenario in SCENARIOS
+        if scenario.is_host == wants_hosts
         if (languages := [each for each in scenario.languages if re.search(pattern, f"{scenario.run.__name__} {each}")])
     ]
     if not chosen:
         sys.exit(f"no scenario matches {pattern!r}: give a part of a function's name, or a language")
     try:
         names = {scenario.cluster for scenario, _ in chosen}
-        clusters = {name: Cluster(name, SIZES[name], is_secure=name == "secure") for name in names}
         drivers = {language: await Driver.start(language) for language in COMMANDS}
-        await asyncio.gather(*(cluster.start() for cluster in clusters.values()))
-        runs = [
-            run_in_all(scenario, {language: drivers[language] for language in languages}, clusters[scenario.cluster])
-            for scenario, languages in chosen
-        ]
-        results = [result for results in await asyncio.gather(*runs) for result in results]
+        clusters = dict(zip(names, await asyncio.gather(*map(start_cluster, names)), strict=True))
+
+        def begin(scenario: Scenario, languages: list[str]) -> Awaitable[list[bool]]:
+            return run_in_all(scenario, {each: drivers[each] for each in languages}, clusters[scenario.cluster])
+
+        outcomes = await asyncio.gather(*(begin(*each) for each in chosen if not each[0].is_alone))
+        outcomes += [await begin(*each) for each in chosen if each[0].is_alone]
+        results = [result for results in outcomes for result in results]
     finally:
         await kill_all()
     print(f"{sum(results)} of {len(results)} trials passed")
@@ -75,4 +94,5 @@ async def main(pattern: str) -> bool:
 
 
 if __name__ == "__main__":
-    sys.exit(not asyncio.run(main(sys.argv[1])))
+    patterns = [argument for argument in sys.argv[1:] if argument != "--hosts"]
+    sys.exit(not asyncio.run(main("|".join(patterns), "--hosts" in sys.argv)))

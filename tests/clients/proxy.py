@@ -1,27 +1,28 @@
 """A proxy that loses answers, stalls and cuts. It works on bytes, so it serves HTTP and the native protocol alike."""
 
 import asyncio
+import itertools
 import json
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 
-from cluster import HOST
+from cluster import HOST, HOSTS, free_address
 
 Reader = asyncio.StreamReader
 Writer = asyncio.StreamWriter
 _servers: list[asyncio.Server] = []
 
 
-async def _listen(serve: Callable[[Reader, Writer], Awaitable[None]]) -> str:
+async def _listen(serve: Callable[[Reader, Writer], Awaitable[None]], host: str = HOST, port: int = 0) -> str:
     async def quietly(reader: Reader, writer: Writer) -> None:
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             await serve(reader, writer)
         writer.close()
 
-    _servers.append(server := await asyncio.start_server(quietly, HOST, 0))
-    return f"http://{HOST}:{server.sockets[0].getsockname()[1]}"
+    _servers.append(server := await asyncio.start_server(quietly, host, port, backlog=1024))
+    return f"http://{host}:{server.sockets[0].getsockname()[1]}"
 
 
 @dataclass
@@ -29,6 +30,7 @@ class Connection:
     node: int
     ends: tuple[Writer, Writer]
     requests: bytearray = field(default_factory=bytearray)
+    answers: bytearray = field(default_factory=bytearray)
     loses_answers: bool = False
 
     def cut(self) -> None:
@@ -48,12 +50,30 @@ class Proxy:
         """After a request with this text, a connection passes no more answers."""
         self.cut_before: str | None = None
         """The next answer with this text ends right before it. The field is then `None` again."""
+        self.balanced = list(range(len(addresses)))
+        """The nodes to which the URL of `balancer` leads new connections, in turn."""
+        self.blocks: Callable[[Connection], bool] = lambda _: False
+        """Selects connections that pass nothing more."""
         self._addresses = addresses
         self._is_open = [asyncio.Event() for _ in addresses]
 
     async def start(self) -> None:
         self.resume()
         self.urls = [await _listen(partial(self._serve, node)) for node in range(len(self._addresses))]
+
+    async def balancer(self) -> str:
+        """Returns one URL for all nodes, like that of a Kubernetes service."""
+        turns = itertools.count()
+        return await _listen(lambda *ends: self._serve(self.balanced[next(turns) % len(self.balanced)], *ends))
+
+    async def at_each_host(self) -> str:
+        """Serves each node at one of `HOSTS`, all with the same port. Returns the URL of the first."""
+        port = int(free_address().rpartition(":")[2])
+        return [await _listen(partial(self._serve, node), host, port) for node, host in enumerate(HOSTS)][0]
+
+    def cut(self) -> None:
+        for connection in self.connections:
+            connection.cut()
 
     def stall(self, *nodes: int) -> None:
         """Holds back all bytes of these nodes, or of all nodes."""
@@ -101,6 +121,9 @@ class Proxy:
                     sink.write(window[len(tail) : at])
                     self.cut_before = None
                     break
+                if self.blocks(connection):
+                    continue
+                connection.answers += b"" if is_request else piece
                 tail = window[-16:]
                 sink.write(piece)
                 await sink.drain()

@@ -19,16 +19,18 @@ def is_public(name: str) -> bool:
     return not name.startswith("_")
 
 
-def signature(method: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
+def signature(owner: str, method: ast.FunctionDef | ast.AsyncFunctionDef) -> str:
     arguments = re.sub(r"^self(, )?", "", ast.unparse(method.args)).replace("=", " = ")
     result = ast.unparse(method.returns or ast.Constant(None)).strip("'")
     decorators = [ast.unparse(decorator) for decorator in method.decorator_list]
-    item = re.sub(r"^(?:Abstract)?Async(?:Iterator|Generator|ContextManager)\[(.*?)(, None)?\]$", r"\1", result)
+    item = re.sub(r"^(?:AsyncGenerator|AsyncBlock|runtime.Opening)\[(.*?)(, None)?\]$", r"\1", result)
     if "property" in decorators:
         return f"{method.name}: {result}"
     if method.name == "__init__":
-        return f"AsyncClient({arguments})"
-    if "asynccontextmanager" in decorators or "ContextManager" in result:
+        return f"{owner}({arguments})"
+    if "Opening" in result:
+        return f"await {method.name}({arguments}) -> {item}"
+    if "AsyncBlock" in result:
         return f"async with {method.name}({arguments}) as {item}"
     if item != result:
         return f"async for {item} in {method.name}({arguments})"
@@ -41,8 +43,8 @@ def members(definition: ast.ClassDef) -> Iterator[tuple[str, str]]:
     for member, following in zip(definition.body, [*definition.body[1:], None], strict=True):
         match member, following:
             case (ast.FunctionDef(name) | ast.AsyncFunctionDef(name)) as method, _:
-                if is_public(name) or (definition.name, name) == ("AsyncClient", "__init__"):
-                    yield signature(method), ast.get_docstring(method) or ""
+                if is_public(name) or (name == "__init__" and definition.name in ("AsyncClient", "Node")):
+                    yield signature(definition.name, method), ast.get_docstring(method) or ""
             case ast.AnnAssign(ast.Name(name)), ast.Expr(ast.Constant(str(text))) if is_public(name):
                 yield ast.unparse(member), text
             case ast.AnnAssign(ast.Name(name)), _ if is_public(name):
@@ -55,14 +57,14 @@ def python(package: Path) -> Iterator[str]:
 `Client`, `Watch`, `Mirror`, `Lease` and `Lock` are the blocking forms of the classes whose names begin with `Async`.
 They have the same members, without `async` and `await`.
 `Data` is `str | bytes`, `Keys` is `Data | Prefix | Range`, and `File` is a path."""
-    nodes = [
-        node for file in package.glob("*.py") if file.stem != "_blocking" for node in ast.parse(file.read_text()).body
-    ]
+    files = [file for file in package.rglob("*.py") if file.parent.name != "_blocking"]
+    nodes = [node for file in files for node in ast.parse(file.read_text()).body]
     classes = {node.name: node for node in nodes if isinstance(node, ast.ClassDef)}
     names = re.findall(r'"(\w+)",', (package / "__init__.py").read_text())
-    for definition in (classes[name] for name in names if name in classes):
+    for definition in (classes[name] for name in [*names, "Node"] if name in classes):
         bases = "".join(f" It extends `{ast.unparse(base)}`." for base in definition.bases)
-        yield f"## {definition.name}\n{ast.get_docstring(definition)}{bases}"
+        title = "testing.Node" if definition.name == "Node" else definition.name
+        yield f"## {title}\n{ast.get_docstring(definition)}{bases}"
         if items := [
             f"- `{head}`" + (f"\n\n{indent(text, '  ')}" if text else "") for head, text in members(definition)
         ]:

@@ -25,6 +25,8 @@ class Trial:
     name: str
     """A word that only the keys of this trial contain."""
     barrier: asyncio.Barrier
+    links: Proxy | None
+    """Carries the connections between the nodes, if the cluster is "divided"."""
 
     @property
     def prefix(self) -> str:
@@ -57,6 +59,11 @@ class Trial:
         listing = await self.call("GET", f"/v1/kv?prefix={quote(self.key(below))}")
         return {kv["key"].removeprefix(self.prefix): kv["value"] for kv in listing["kvs"]}
 
+    async def outlast(self, ttl: float) -> None:
+        """Returns when a time to live that begins now has ended in the cluster."""
+        await self.call("POST", "/set", {"key": self.key("timer"), "value": "", "ttl_seconds": ttl})
+        await self.until(lambda values: not values, "timer")
+
     async def until(self, condition: Callable[[dict[str, str]], object], below: str = "") -> None:
         async def holds() -> object:
             return condition(await self.read(below))
@@ -73,6 +80,10 @@ class Scenario:
     cluster: str = "shared"
     tries: int = 1
     """More than 1 only if a starved process can rightly fail. The fault that is tested must fail each try."""
+    is_host: bool = False
+    """It needs the frameworks of hosts/requirements.txt, so only `run --hosts` has it."""
+    is_alone: bool = False
+    """It keeps the processors busy, so it runs after the others, whose leases could otherwise expire."""
     run: Run = field(init=False)
 
     def __call__(self, run: Run) -> None:

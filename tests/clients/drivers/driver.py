@@ -71,11 +71,11 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
             record = await call(target.get, key, **given)
             return record and [shown(record.value), str(record.mod_revision)]
         case "list":
-            return pairs((await call(target.list, prefix, **given)).records)
+            return pairs((await call(target.list, Prefix(prefix), **given)).records)
         case "scan":
-            return pairs(await collect(target.scan(prefix)))
+            return pairs(await collect(target.scan(Prefix(prefix))))
         case "count":
-            return await call(target.count, prefix)
+            return await call(target.count, Prefix(prefix))
         case "history":
             return [change.record and change.record.text for change in await collect(target.history(key))]
         case "set":
@@ -95,7 +95,12 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
         case "poll":
             return await call(target.next, **given)
         case "mirror":
-            await enter(id, target.mirror(prefix))
+            handles[id] = blocks[id] = await call(target.mirror, Prefix(prefix))
+        case "mirrored":
+            record = target.get(key)
+            return record and record.text
+        case "age":
+            return target.age
         case "view":
             return {key: record.text for key, record in (await advance(on)).items()}
         case "lease":
@@ -134,7 +139,7 @@ async def answer(command: dict[str, Any]) -> None:
 
 async def main() -> None:
     logging.disable(logging.WARNING)
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(200))
+    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1200))
     async with asyncio.TaskGroup() as commands:
         while line := await asyncio.to_thread(sys.stdin.readline):
             command = json.loads(line)

@@ -3,6 +3,8 @@
 import asyncio
 import signal
 
+from cluster import until
+from machine import Clock
 from remote import Call, Driver, fails
 from trial import OVER_HTTP, Scenario, Trial
 
@@ -13,8 +15,7 @@ async def a_lease_outlives_a_silent_node(t: Trial) -> None:
     id = await (lease := client.lease(ttl=4))
     await client.set(key=t.key("a"), value="", lease=id)
     t.proxy.stall(t.proxy.node_of(t.name))
-    await t.call("POST", "/set", {"key": t.key("timer"), "value": "", "ttl_seconds": 6})
-    await t.until(lambda values: "timer" not in values)
+    await t.outlast(6)
     assert await lease.held()
     assert "a" in await t.read()
     await lease.release()
@@ -57,6 +58,90 @@ async def a_paused_holder_is_fenced(t: Trial) -> None:
     assert not await is_held
     await fails(write, "NotHeld")
     assert (await t.read())["data"] == "current"
+
+
+@Scenario()
+async def a_lease_is_not_held_after_the_machine_has_slept(t: Trial) -> None:
+    clock = Clock()
+    client = await (await Driver.start(t.language, clock.variables)).connect(endpoints=t.proxy.urls)
+    await (lease := client.lease(ttl=3600))
+    await (lock := client.lock(key=t.name, ttl=3600))
+    await (mirror := client.mirror(prefix=t.prefix))
+    assert await lease.held() and await lock.held()
+    loss = lease.lost()
+    t.proxy.stall()
+    clock.shift(3600)
+    assert not await lease.held() and not await lock.held()
+    # A sign of life can have been on its way to the mirror.
+    clock.shift(7200)
+    await asyncio.wait_for(loss.answer, 60)
+    clock.shift(10_800)
+    assert await mirror.age() >= 3600
+    clock.shift(0)
+    # In Rust, a lease counts as held whenever its latest renewal is recent enough.
+    assert t.language == "rust" or not await lease.held(), "a loss is final"
+
+
+@Scenario(cluster="single", is_alone=True)
+async def a_thousand_waiters_cost_no_more_each_than_fifty(t: Trial) -> None:
+    async def take_turn() -> None:
+        token = await (lock := client.lock(key=t.name, ttl=600))
+        order.append(int(token[1]))
+        await lock.release()
+
+    async def bytes_per_waiter(waiters: int) -> float:
+        async def all_wait() -> bool:
+            return bool((await t.call("GET", f"/v1/kv?prefix={t.prefix}&count_only"))["count"] > waiters)
+
+        before = sum(len(connection.answers) for connection in t.proxy.connections)
+        await (holder := client.lock(key=t.name, ttl=600))
+        turns = asyncio.gather(*(take_turn() for _ in range(waiters)))
+        await until(all_wait)
+        await holder.release()
+        await turns
+        return (sum(len(connection.answers) for connection in t.proxy.connections) - before) / waiters
+
+    client = await t.connect()
+    order: list[int] = []
+    few, many = await bytes_per_waiter(50), await bytes_per_waiter(1000)
+    assert order == sorted(order) and len(order) == 1050
+    assert many < 3 * few, (few, many)
+
+
+@Scenario()
+async def a_release_wakes_only_the_next_client(t: Trial) -> None:
+    async def queue_up(client: Call) -> Call:
+        size = len(await t.read())
+        waiter = client.lock(key=t.name, ttl=600)
+        await t.until(lambda values: len(values) > size)
+        return waiter
+
+    direct = await t.connect(endpoints=t.cluster.urls)
+    first, second, third = [await queue_up(direct) for _ in range(3)]
+    last = await queue_up(await t.connect())
+    for holder in (first, second):
+        key, _ = await holder
+        await holder.release()
+    await third
+    # Only the last client is behind the proxy. Its listing has each key once, and an event would repeat it.
+    assert sum(connection.answers.count(key.encode()) for connection in t.proxy.connections) <= 1
+    await third.release()
+    await last
+
+
+@Scenario()
+async def a_waiter_that_leaves_lets_nobody_pass_the_holder(t: Trial) -> None:
+    ours, theirs = await t.connect(), await t.connect()
+    await (holder := theirs.lock(key=t.name, ttl=600))
+    impatient = [client.lock(key=t.name, ttl=600, timeout=3) for client in (ours, theirs, ours)]
+    await t.until(lambda values: len(values) == 4 or any(each.answer.done() for each in impatient))
+    patient = ours.lock(key=t.name, ttl=600)
+    for waiter in impatient:
+        await fails(waiter, "NotAcquired")
+    await t.outlast(1)
+    assert not patient.answer.done()
+    await holder.release()
+    await patient
 
 
 @Scenario()
@@ -106,8 +191,7 @@ async def close_during_a_stall(t: Trial, client: Call) -> None:
     """The stalled requests are lost, so only a client that repeats them leaves no key behind."""
     closed = client.close()
     await asyncio.wait([closed.answer], timeout=0.5)
-    for connection in t.proxy.connections:
-        connection.cut()
+    t.proxy.cut()
     t.proxy.resume()
     await closed
 
@@ -147,6 +231,6 @@ async def a_closing_client_takes_no_further_lock(t: Trial) -> None:
     t.proxy.lose_answers_to = "DELETE /v1/leases"
     closed = client.close()
     await t.until(lambda values: not values)
-    await fails(client.lock(key=t.name, ttl=3600), "Error", "RaftkvError")
+    await fails(client.lock(key=t.name, ttl=3600), "Closed")
     t.proxy.heal()
     await closed

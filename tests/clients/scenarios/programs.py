@@ -13,7 +13,16 @@ from trial import Scenario, Trial
 
 async def python(t: Trial, source: str) -> asyncio.subprocess.Process:
     variables = {"KVCTL_ENDPOINTS": ",".join(t.cluster.urls)}
-    return await start(sys.executable, "-Suc", source, variables=variables, stderr=asyncio.subprocess.STDOUT)
+    return await start(
+        sys.executable,
+        "-Su",
+        "-Werror",
+        "-Wignore:This process",
+        "-c",
+        source,
+        variables=variables,
+        stderr=asyncio.subprocess.STDOUT,
+    )
 
 
 @Scenario(("python", "typescript"), tries=3)
@@ -49,30 +58,13 @@ try:
     with client.lock("{t.name}", ttl=3600):
         pass
 except KeyboardInterrupt:
-    print(client.count("{t.prefix}"))"""
+    print(client.count(raftkv.Prefix("{t.prefix}")))"""
     program = await python(t, source)
     await t.until(lambda values: len(values) == 4 or program.returncode is not None)
     program.send_signal(signal.SIGINT)
     output = (await program.communicate())[0].decode()
     assert (program.returncode, output.splitlines()[-1]) == (0, "3"), output
     assert list(await t.read()) == ["child", "parent"]
-
-
-@Scenario(("python",))
-async def a_child_process_gets_no_frozen_state(t: Trial) -> None:
-    source = f"""
-import os, signal, sys, raftkv
-with raftkv.Client(timeout=90) as client, client.lock("{t.name}", ttl=3600) as lock, client.mirror("{t.name}") as copy:
-    if os.fork() == 0:
-        signal.alarm(120)
-        try:
-            print(copy.get(lock.token.key))
-        except RuntimeError:
-            print("refused")
-        sys.exit()
-    print(os.wait()[1], client.count("{t.prefix}"))"""
-    output = (await (await python(t, source)).communicate())[0].decode()
-    assert output.splitlines()[-2:] == ["refused", "0 1"], output
 
 
 async def node(url: str, source: str) -> str:

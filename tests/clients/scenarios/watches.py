@@ -1,5 +1,6 @@
 """Watches and mirrors."""
 
+from cluster import until
 from remote import fails
 from trial import OVER_HTTP, Scenario, Trial
 
@@ -59,8 +60,7 @@ async def a_gap_ends_a_watch_and_renews_a_mirror(t: Trial) -> None:
     await (mirror := client.mirror(prefix=t.prefix))
     assert [await watch.batch(), await mirror.view()] == [[[t.key("a"), "1"]], {t.key("a"): "1"}]
     t.proxy.stall()
-    for connection in t.proxy.connections:
-        connection.cut()
+    t.proxy.cut()
     await t.write({"a": None})
     await t.write({"b": "2"})
     await t.together(compact)
@@ -69,13 +69,40 @@ async def a_gap_ends_a_watch_and_renews_a_mirror(t: Trial) -> None:
     assert await mirror.view() == {t.key("b"): "2"}
 
 
+@Scenario(OVER_HTTP)
+async def a_closed_mirror_raises_an_error(t: Trial) -> None:
+    await t.write({"a": "1"})
+    client = await t.connect()
+    await (first := client.mirror(prefix=t.prefix))
+    await (second := client.mirror(prefix=t.prefix))
+    await first.release()
+    assert "closed" in (await fails(first.mirrored(key=t.key("a")), "Closed")).message
+    assert await second.mirrored(key=t.key("a")) == "1"
+    await client.close()
+    assert "closed" in (await fails(second.mirrored(key=t.key("a")), "Closed")).message
+
+
+@Scenario()
+async def a_mirror_tells_how_fresh_it_is(t: Trial) -> None:
+    async def is_older_than(seconds: float, expected: bool) -> bool:
+        return bool(await mirror.age() > seconds) == expected
+
+    await t.write({"a": "1"})
+    await (mirror := (await t.connect()).mirror(prefix=t.prefix))
+    t.proxy.stall()
+    await until(lambda: is_older_than(3, True))
+    assert await mirror.mirrored(key=t.key("a")) == "1"
+    t.proxy.resume()
+    await until(lambda: is_older_than(3, False))
+
+
 @Scenario(("python", "asyncio"))
 async def the_end_of_a_watch_is_not_a_time_out(t: Trial) -> None:
     client = await t.connect()
     await (watch := client.watch(prefix=t.prefix))
     assert await watch.poll(timeout=0.1) is None
     await client.close()
-    await fails(watch.poll(timeout=60), "Error")
+    await fails(watch.poll(timeout=60), "Closed")
 
 
 @Scenario(OVER_HTTP, tries=5)

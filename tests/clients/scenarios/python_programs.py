@@ -1,0 +1,167 @@
+"""The Python library in whole programs: threads, forks, finalizers, tests and the interface of 0.6."""
+
+import asyncio
+import os
+import sys
+import tempfile
+from pathlib import Path
+
+from cluster import BINARIES, WORK, start
+from machine import by_name, with_name
+from remote import HERE
+from trial import Scenario, Trial
+
+ONCE = ("python",)
+ROOT = HERE.parents[1]
+
+
+async def output_of(t: Trial, *arguments: object, **variables: str) -> list[str]:
+    """Runs Python with a host name as the endpoint, and returns its lines. Warnings are errors."""
+    variables = with_name(1) | {"KVCTL_ENDPOINTS": by_name(t.cluster.urls[0]), "PREFIX": t.prefix} | variables
+    # Python 3.12 and later warn of each fork in a program with threads.
+    command = [sys.executable, "-Su", "-Werror", "-Wignore:This process", *arguments]
+    program = await start(*command, variables=variables, stderr=asyncio.subprocess.STDOUT)
+    output = (await program.communicate())[0].decode()
+    assert program.returncode == 0, output
+    return output.splitlines()
+
+
+async def prints(t: Trial, source: str, *lines: str) -> None:
+    head = "import asyncio, gc, os, sys, threading, raftkv; P = os.environ['PREFIX']; below = raftkv.Prefix(P)"
+    output = await output_of(t, "-c", f"{head}\nclient = raftkv.Client(timeout=90)\n{source}")
+    assert output == list(lines), "\n".join(output)
+
+
+@Scenario(ONCE)
+async def a_blocking_call_needs_no_thread_or_event_loop(t: Trial) -> None:
+    await prints(t, "client.set(P, ''); print(threading.active_count())", "1")
+
+
+@Scenario(ONCE)
+async def a_thread_can_outlive_the_main_thread(t: Trial) -> None:
+    source = """
+async def with_asyncio():
+    async with raftkv.AsyncClient(timeout=90) as other:
+        print(await other.count(below))
+def work():
+    threading.main_thread().join()
+    client.set(P + "a", "")
+    asyncio.run(with_asyncio())
+threading.Thread(target=work).start()"""
+    await prints(t, source, "1")
+
+
+@Scenario(ONCE)
+async def a_finalizer_can_close_a_client_in_any_thread(t: Trial) -> None:
+    source = """
+class Owner:
+    def __init__(self):
+        self.client, self.cycle = raftkv.Client(timeout=90), self
+        self.blocks = [self.client.lock(P + str(id(self)), ttl=3600), self.client.mirror(below)]
+        for block in self.blocks:
+            block.__enter__()
+    def __del__(self):
+        self.client.close()
+for round in range(20):
+    gc.set_threshold(10 + 7 * round, 1, 1)
+    gc.freeze()
+    Owner()
+gc.unfreeze()
+gc.collect()
+with client.mirror(below) as keys:
+    print(next(len(view) for view in keys if not view))"""
+    await prints(t, source, "0")
+
+
+@Scenario(ONCE)
+async def the_garbage_collector_ends_no_mirror_or_lock(t: Trial) -> None:
+    source = """
+mirror, lock = client.mirror(below).__enter__(), client.lock(P + "lock", ttl=3600).__enter__()
+gc.collect()
+client.set(P + "a", "new", guard=lock.token)
+print(next(view[P + "a"].text for view in mirror if P + "a" in view), lock.held)"""
+    await prints(t, source, "new True")
+    assert await t.read() == {"a": "new"}
+
+
+@Scenario(ONCE)
+async def a_child_process_reconnects_and_leaves_its_parents_locks_alone(t: Trial) -> None:
+    source = """
+with client, client.lock(P + "lock", ttl=3600) as lock, client.mirror(below) as mirror, client.watch(below) as watch:
+    if os.fork() == 0:
+        client.set(P + "a", "from the child")
+        print(mirror.get(P + "a").text, lock.held)
+        client.set(P + "b", "")
+        next(view for view in mirror if P + "b" in view)
+        try:
+            watch.next(timeout=60)
+        except RuntimeError as error:
+            print("fork" in str(error))
+        sys.exit()
+    print(os.wait()[1], lock.held, client.count(below), watch.next(timeout=60).events[0].record.text)"""
+    await prints(t, source, "from the child False", "True", "0 True 3 from the child")
+
+
+@Scenario(ONCE)
+async def a_lost_lease_is_logged_without_any_setup(t: Trial) -> None:
+    source = """
+with client.lock(P + "lock", ttl=3600) as lock:
+    client.delete(lock.token.key)
+    lock.wait_lost()"""
+    head = "import os, raftkv; P = os.environ['PREFIX']; client = raftkv.Client(timeout=90)"
+    assert "is lost: the key of its lock was deleted" in "".join(await output_of(t, "-c", head + source))
+
+
+@Scenario(ONCE)
+async def ambiguous_text_gets_a_warning_at_the_callers_line(t: Trial) -> None:
+    source = """
+import warnings
+async def count():
+    async with raftkv.AsyncClient(timeout=90) as other:
+        return await other.count(P)
+client.set(P + "a", "")
+calls = [lambda: len(client.list(P).records), lambda: asyncio.run(count()), lambda: client.delete(P)]
+calls += [lambda: client.watch(P) and 0, lambda: client.delete(raftkv.Range(P, P + "\\0")), lambda: client.count(below)]
+for call in calls:
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        print(call(), *[(each.filename, f"Prefix({P!r})" in str(each.message)) for each in caught])"""
+    warned = " ('<string>', True)"
+    await prints(t, source, "1" + warned, "1" + warned, "0" + warned, "0" + warned, "0", "1")
+
+
+@Scenario(ONCE)
+async def values_can_be_json(t: Trial) -> None:
+    source = """
+client.set_json(P + "a", {"größe": [2**70, None]}, if_revision=0)
+client.transact(then=[raftkv.Op.put_json(P + "b", False), raftkv.Op.put(P + "text", "plain")])
+mirror = client.mirror(below)
+for reader in (client, mirror):
+    print([reader.get_json(P + key, "default") for key in "abc"] == [{"größe": [2**70, None]}, False, "default"])
+for call in (lambda: client.get_json(P + "text"), lambda: client.set_json(P + "nan", float("nan"))):
+    try:
+        call()
+    except ValueError as error:
+        print(P + "text" in str(error))"""
+    await prints(t, source, "True", "True", "True", "False")
+    assert (await t.read())["a"] == f'{{"größe":[{2**70},null]}}'
+
+
+@Scenario(ONCE)
+async def a_program_for_0_6_still_runs(t: Trial) -> None:
+    assert await output_of(t, "-Wignore::DeprecationWarning", HERE / "python/written_for_0_6.py") == ["done"]
+
+
+@Scenario(ONCE)
+async def the_fixtures_start_and_remove_a_node(t: Trial) -> None:
+    directory = Path(tempfile.mkdtemp(dir=WORK))
+    variables = {"PATH": f"{BINARIES}:{os.environ['PATH']}", "TMPDIR": str(directory), "KVCTL_TLS_CA": "missing.pem"}
+    await output_of(t, "-m", "pytest", "-pno:cacheprovider", HERE / "python/test_fixtures.py", **variables)
+    assert list(directory.glob("raftkv-*")) == []
+    assert await t.read() == {}
+
+
+@Scenario(ONCE, cluster="single", tries=3, is_alone=True)
+async def a_blocking_get_costs_little_more_than_http_client(t: Trial) -> None:
+    program = await start(sys.executable, "-S", ROOT / "bench/python-client.py", t.cluster.urls[0], 200)
+    lines = (await program.communicate())[0].decode().splitlines()
+    assert float(next(line for line in lines if line.startswith("Client")).split()[-1]) <= 2.5, lines
