@@ -24,9 +24,9 @@ jobs:
           - name: simulator
             steps: planted search
           - name: tests
-            steps: tests
+            steps: tests clients
           - name: suites
-            steps: etcd-clients clients manual s3 console packages
+            steps: etcd-clients manual s3 console packages
     uses: ./.github/workflows/steps.yml
     with:
       name: ${{ matrix.name }}
