@@ -18,6 +18,12 @@ need_dependencies() {
     cached clients-node from_npm client/typescript "$(fingerprint client/typescript/package-lock.json)"
 }
 
+# Sets NODE_TOOLS to a directory with eslint, Express, Jest and the TypeScript that most projects have.
+need_node_tools() {
+    cached clients-node-tools from_npm tests/clients "$(fingerprint tests/clients/package-lock.json)"
+    export NODE_TOOLS=$cache/clients-node-tools/node_modules
+}
+
 # Builds a wheel and a tarball from copies of the sources, and installs both in the current directory like a user would.
 # The TypeScript programs are then compiled against the installed package.
 install_libraries() {
@@ -27,12 +33,12 @@ install_libraries() {
         (cd packages/python && python3 -m flit_core.wheel >/dev/null) &&
         pip install --no-index --no-deps --no-compile --target python packages/python/dist/*.whl &&
         cp "$sources"/LICENSE-* . &&
-        cp -R "$sources"/client/typescript/{package.json,tsconfig.json,src} packages/typescript &&
+        cp -R "$sources"/client/typescript/{package.json,tsconfig.json,build.js,src} packages/typescript &&
         ln -s "$cache/clients-node/node_modules" packages/typescript &&
         (cd packages/typescript && prints '*.tgz' npm pack --silent --foreground-scripts) &&
         echo '{"type": "module"}' >package.json &&
         npm install --silent --offline --no-audit --no-fund ./packages/typescript/*.tgz &&
-        cp "$sources"/client/typescript/examples/*.ts "$sources/tests/clients/drivers/driver.ts" programs &&
+        cp "$sources"/client/typescript/examples/*.ts "$sources"/tests/clients/{drivers/driver.ts,node/*.ts} programs &&
         awk '/^```/ { is_code = /^```ts/; next } is_code' "$sources/docs/typescript.md" >programs/page.ts &&
         tsc --strict --target es2022 --module nodenext --skipLibCheck --types node \
             --typeRoots "$cache/clients-node/node_modules/@types" --rootDir programs --outDir build programs/*.ts
@@ -42,7 +48,7 @@ install_libraries() {
 need_libraries() {
     need_dependencies
     cached clients-libraries install_libraries "$(fingerprint client/python/{pyproject.toml,raftkv/*.py} \
-        client/typescript/{*.json,src/*.ts,examples/*.ts} tests/clients/drivers/driver.ts docs/typescript.md)"
+        client/typescript/{*.json,build.js,src/*.ts,examples/*.ts} tests/clients/{drivers/driver.ts,node/*.ts} docs/typescript.md)"
     # shellcheck disable=SC2034
     libraries=$cache/clients-libraries
 }

@@ -85,6 +85,13 @@ def typescript(package: Path) -> Iterator[str]:
         }
         for name in re.findall(r"\b[A-Z]\w+", names):
             yield f"## {name}\n```ts\n{texts[name]}\n```"
+    testing = re.sub(
+        r"^(///|import |export \{\}).*\n|^ *(#private;|private .*)\n|^export (declare )?",
+        "",
+        (package / "testing.d.ts").read_text(),
+        flags=re.M,
+    )
+    yield f"## raftkv/testing\n```ts\n{testing}```"
 
 
 if __name__ == "__main__":

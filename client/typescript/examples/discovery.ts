@@ -31,7 +31,7 @@ async function register(service: string, address: string): Promise<never> {
 }
 
 async function follow(service: string): Promise<void> {
-  for await (const { records } of await client.mirror(`service/${service}/`)) {
+  for await (const { records } of await client.mirror({ prefix: `service/${service}/` })) {
     const addresses = [...records.values()].map(record => record.text).sort();
     console.log(`instances: [${addresses.join(', ')}]`);
   }

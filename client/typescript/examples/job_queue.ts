@@ -9,7 +9,7 @@ function resultOf(job: KeyValue): Op {
   return Op.put(`failed/${job.key}`, 'not a number below a million');
 }
 
-using queue = await client.mirror('queue/');
+using queue = await client.mirror({ prefix: 'queue/' });
 for await (const { records } of queue) {
   if (records.size === 0) break;
   const free = [...records.values()].filter(({ key }) => !key.endsWith('/claim') && !records.has(`${key}/claim`));

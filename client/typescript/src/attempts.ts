@@ -1,12 +1,16 @@
 // The choice of a node, the time limit and the pause for each attempt of one call.
 
-import { setTimeout } from 'node:timers/promises';
-
+import { Moment, sleep } from './clock.js';
 import type { ErrorJson } from './documents.js';
-import { refusal, Unavailable, type Refused } from './errors.js';
+import type { Route } from './endpoint.js';
+import { AccessDenied, refusal, Unavailable, type Refused } from './errors.js';
+import type { Request, Transport } from './transport.js';
 
 /** A node waits up to 2.5 s for a leader before it answers. */
 export const ATTEMPT_MS = 3000;
+
+/** Work without a time limit gets a warning when it has failed for longer than a failover takes. */
+const WARNING_MS = 5000;
 
 const TEMPORARY_CODES = ['no_leader', 'overloaded', 'watch_too_slow', 'outcome_unknown'];
 
@@ -15,6 +19,7 @@ interface Traits {
   /** The node may have processed the request. */
   isUncertain?: boolean;
   isSilence?: boolean;
+  /** One side does not accept the certificate or token of the other. */
   isDistrust?: boolean;
 }
 
@@ -33,53 +38,84 @@ export function failureOf({ error, code }: ErrorJson): Failure | Refused {
   return new Failure(error, { code, isUncertain: code === 'outcome_unknown' });
 }
 
-/** Waits, or throws the reason of the signal. */
-export async function sleep(ms: number, signal?: AbortSignal): Promise<void> {
-  await setTimeout(Math.max(0, ms), undefined, { signal }).catch(() => undefined);
-  signal?.throwIfAborted();
-}
-
 export class Attempts {
-  /** The start of the latest attempt. */
-  begun = 0;
+  /** The starts of the first and of the latest attempt. */
+  first: Moment | undefined;
+  latest = new Moment();
   readonly lastStart: number;
-  readonly #nodes: string[];
+  readonly #transport: Transport;
   readonly #deadline: number;
   readonly #limitMs: number;
+  readonly #leastNodes: number;
   readonly #failures = new Map<string, Failure>();
   #count = 0;
   #silences = 0;
+  #firstFailure: Moment | undefined;
+  #hasWarned = false;
 
-  /** All calls share `nodes`, which is in the order of preference. */
-  constructor(nodes: string[], timeoutMs: number, limitMs = ATTEMPT_MS) {
-    this.#nodes = nodes;
+  /** The limit of an attempt doubles after a silence of each endpoint, but of at least `leastNodes` attempts. */
+  constructor(transport: Transport, timeoutMs: number, limitMs = ATTEMPT_MS, leastNodes = 1) {
+    this.#leastNodes = leastNodes;
+    this.#transport = transport;
     this.#deadline = performance.now() + timeoutMs;
     // An attempt without time for its answer would only make the outcome uncertain, and hide the cause.
     this.lastStart = this.#deadline - Math.min(1000, timeoutMs / 4);
-    this.#limitMs = nodes.length > 1 ? Math.min(limitMs, timeoutMs / 2) : limitMs;
+    this.#limitMs = Math.min(limitMs, timeoutMs / 2);
   }
 
-  begin(): { node: string; limitMs: number } {
-    this.begun = performance.now();
-    // If all nodes are silent, the request may just be slow.
-    const limitMs = this.#limitMs * 2 ** Math.min(Math.floor(this.#silences / this.#nodes.length), 4);
-    return { node: this.#nodes[0]!, limitMs: Math.max(1, Math.min(limitMs, this.#deadline - this.begun)) };
+  begin(): { route: Route; limitMs: number } {
+    this.latest = new Moment();
+    this.first ??= this.latest;
+    // If all endpoints are silent, the request may just be slow.
+    const rounds = Math.floor(this.#silences / Math.max(this.#transport.endpoints.length, this.#leastNodes));
+    const limitMs = Math.min(this.#limitMs * 2 ** Math.min(rounds, 4), this.#deadline - performance.now());
+    return { route: this.#transport.route(), limitMs: Math.max(1, limitMs) };
   }
 
-  /** Makes the node the last choice, and waits. Throws `Unavailable` if no attempt is left. */
-  async failed(node: string, failure: Failure, signal?: AbortSignal): Promise<void> {
-    const nodes = this.#nodes;
-    nodes.push(...nodes.splice(nodes.indexOf(node), 1));
-    this.#failures.set(node, failure);
+  succeeded({ path }: Request): void {
+    if (this.#hasWarned) this.#transport.log.info(`${path} is served again`);
+  }
+
+  /** Prepares the next attempt, and waits. Throws if the error is final, or `Unavailable` if no attempt is left. */
+  async failed(route: Route, error: unknown, { path, signal }: Request): Promise<void> {
+    signal?.throwIfAborted();
+    const failure = this.#temporary(error);
+    const { endpoints, log } = this.#transport;
+    const { endpoint } = route;
+    log.debug(`${endpoint.url}${path}: ${failure.message}`);
+    endpoints.push(...endpoints.splice(endpoints.indexOf(endpoint), 1));
+    // New connections would only add to an overload.
+    if (failure.traits.code !== 'overloaded') endpoint.avoid(route);
+    this.#failures.set(endpoint.url, failure);
     if (failure.traits.isSilence) this.#silences++;
-    const rounds = ++this.#count / nodes.length;
+    const rounds = ++this.#count / endpoints.length;
     const pauseMs = Number.isInteger(rounds) ? Math.min(50 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;
     const traits = [...this.#failures.values()].map(each => each.traits);
-    const isHopeless = traits.filter(each => each.isDistrust).length === nodes.length;
-    if (performance.now() + pauseMs > this.lastStart || (isHopeless && this.#deadline < Infinity)) {
-      const causes = [...this.#failures].map(([url, each]) => `${url}: ${each.message}`).join('; ');
-      throw new Unavailable(`no node has served the request: ${causes}`, traits.find(each => each.code)?.code);
+    const isHopeless = traits.filter(each => each.isDistrust).length === endpoints.length;
+    if (this.#deadline === Infinity) {
+      this.#warnOnce(path, isHopeless);
+    } else if (isHopeless || performance.now() + pauseMs > this.lastStart) {
+      throw new Unavailable(`no node has served the request: ${this.#causes()}`, traits.find(each => each.code)?.code);
     }
     await sleep(pauseMs, signal);
+  }
+
+  #temporary(error: unknown): Failure {
+    if (error instanceof Failure) return error;
+    // A watch or a renewal outlasts the gap between the end of a token and the arrival of the next one in its file.
+    const isLogin = error instanceof AccessDenied && error.code === 'unauthenticated';
+    if (!isLogin || this.#deadline < Infinity || !this.#transport.isLoginReplaceable) throw error;
+    return new Failure(error.message, { code: error.code, isDistrust: true });
+  }
+
+  #warnOnce(path: string, isHopeless: boolean): void {
+    this.#firstFailure ??= new Moment();
+    if (this.#hasWarned || !(isHopeless || this.#firstFailure.ageMs >= WARNING_MS)) return;
+    this.#hasWarned = true;
+    this.#transport.log.warn(`no node serves ${path}, and the client keeps trying: ${this.#causes()}`);
+  }
+
+  #causes(): string {
+    return [...this.#failures].map(([url, failure]) => `${url}: ${failure.message}`).join('; ');
   }
 }

@@ -2,11 +2,12 @@
 
 import { randomUUID } from 'node:crypto';
 
+import { checkOptions, refuseMisplaced } from './arguments.js';
 import type { BranchJson, Integer, PageJson } from './documents.js';
 import { ConditionFailed, NotHeld } from './errors.js';
-import { below, bounds, keyBytes, toKey, type Data, type Keys } from './keys.js';
+import { below, bounds, keyBytes, toKey, type Data, type Keys, type Range } from './keys.js';
 import { Lease } from './lease.js';
-import { leaderOf, Lock, turn, type Leader } from './lock.js';
+import { leaderOf, Lock, type Leader } from './lock.js';
 import { Mirror } from './mirror.js';
 import type {
   CallOptions,
@@ -17,26 +18,31 @@ import type {
   WatchOptions,
   WriteOptions,
 } from './options.js';
-import { changeOf, KeyValue, type Change, type Listing } from './records.js';
-import { duration, endpointsOf, loginOf, tlsOf, type ClientOptions } from './settings.js';
+import { Queues } from './queue.js';
+import { changeOf, KeyValue, serializable, type Change, type Listing } from './records.js';
+import { duration, settingsOf, type ClientOptions } from './settings.js';
 import { Transport, type Query } from './transport.js';
-import { Check, Op, resultsOf, type Lifetime, type TxnResult } from './txn.js';
+import { Check, jsonText, LIFETIME, Op, resultsOf, type Lifetime, type TxnResult } from './txn.js';
 import { Watch } from './watch.js';
 
 const PAGE_KEYS = 1000;
+
+// The names of the options in options.ts.
+const CALL = ['signal'];
+const READ = [...CALL, 'revision', 'agoMs', 'stale'];
+const LIST = [...READ, 'limit', 'reverse', 'keysOnly'];
+const WRITE = [...CALL, 'ifRevision', 'guard'];
+const CAMPAIGN = [...CALL, 'ttlMs', 'timeoutMs'];
 
 /** A client of one cluster. It connects on demand. Only leases, watches and mirrors keep the program running. */
 export class Client implements AsyncDisposable {
   readonly #transport: Transport;
   readonly #leases = new Set<Lease>();
+  readonly #queues: Queues;
 
   constructor(options: ClientOptions = {}) {
-    if (typeof options !== 'object' || Array.isArray(options)) {
-      throw new TypeError("the options must be an object, such as { endpoints: 'http://localhost:8080' }");
-    }
-    const nodes = endpointsOf(options);
-    const timeoutMs = duration('timeoutMs', options.timeoutMs ?? 10_000);
-    this.#transport = new Transport(nodes, timeoutMs, tlsOf(nodes, options), loginOf(nodes, options));
+    this.#transport = new Transport(settingsOf(options));
+    this.#queues = new Queues(this.#transport);
   }
 
   /** Revokes the leases that are still held, and closes the connections. Open watches and mirrors then fail. */
@@ -50,35 +56,48 @@ export class Client implements AsyncDisposable {
 
   /** Returns the record of a key, if it exists. */
   async get(key: Data, options: ReadOptions = {}): Promise<KeyValue | undefined> {
-    const from = keyBytes(key);
-    return (await this.list({ from, to: Buffer.concat([from, Buffer.of(0)]) }, options)).records[0];
+    checkOptions('get', options, READ);
+    return (await this.#list({ key }, options)).records[0];
   }
 
-  /** Returns the records of a prefix or range in the order of their keys. A failure never returns a part. */
-  async list(prefix: Keys, options: ListOptions = {}): Promise<Listing> {
-    const listing: Listing = { records: [], revision: 0n };
-    for await (const page of this.#pages('/v1/kv', listQuery(prefix, options), options)) {
-      listing.records.push(...(page.kvs ?? []).map(kv => new KeyValue(kv)));
-      listing.revision = BigInt(page.revision);
-    }
-    return listing;
+  /** Returns the value of a key as parsed JSON, if the key exists. Nothing checks that the result is a `T`. */
+  async getJson<T = unknown>(key: Data, options: ReadOptions = {}): Promise<T | undefined> {
+    return (await this.get(key, options))?.json<T>();
+  }
+
+  /** Returns the records of a range in the order of their keys. A failure never returns a part. */
+  list(range: Range, options?: ListOptions): Promise<Listing>;
+  /** @deprecated Write `{ prefix }` in the place of plain text. */
+  list(prefix: Keys, options?: ListOptions): Promise<Listing>;
+  async list(keys: Keys, options: ListOptions = {}): Promise<Listing> {
+    checkOptions('list', options, LIST);
+    return this.#list(keys, options);
   }
 
   /** Like `list`, with one page in memory at a time. All pages have one revision; a failure throws an error. */
-  async *scan(prefix: Keys, options: ListOptions = {}): AsyncGenerator<KeyValue, void> {
-    for await (const page of this.#pages('/v1/kv', listQuery(prefix, options), options)) {
+  scan(range: Range, options?: ListOptions): AsyncGenerator<KeyValue, void>;
+  /** @deprecated Write `{ prefix }` in the place of plain text. */
+  scan(prefix: Keys, options?: ListOptions): AsyncGenerator<KeyValue, void>;
+  async *scan(keys: Keys, options: ListOptions = {}): AsyncGenerator<KeyValue, void> {
+    checkOptions('scan', options, LIST);
+    for await (const page of this.#pages('/v1/kv', listQuery(keys, options), options)) {
       for (const kv of page.kvs ?? []) yield new KeyValue(kv);
     }
   }
 
-  /** Returns the number of keys in a prefix or range. */
-  async count(prefix: Keys, { signal }: CallOptions = {}): Promise<number> {
-    const query = { ...below(prefix), count_only: true };
+  /** Returns the number of keys in a range. */
+  count(range: Range, options?: CallOptions): Promise<number>;
+  /** @deprecated Write `{ prefix }` in the place of plain text. */
+  count(prefix: Keys, options?: CallOptions): Promise<number>;
+  async count(keys: Keys, options: CallOptions = {}): Promise<number> {
+    checkOptions('count', options, CALL);
+    const [query, signal] = [{ ...listQuery(keys, {}), count_only: true }, options.signal];
     return (await this.#transport.call<PageJson>({ method: 'GET', path: '/v1/kv', query, signal })).count;
   }
 
   /** Yields the changes of a key that history still has, newest first. */
   async *history(key: Data, options: CallOptions & { limit?: number } = {}): AsyncGenerator<Change, void> {
+    checkOptions('history', options, [...CALL, 'limit']);
     for await (const page of this.#pages('/v1/history', { key: keyBytes(key) }, options)) {
       for (const change of page.changes ?? []) yield changeOf(toKey(key), change);
     }
@@ -86,21 +105,34 @@ export class Client implements AsyncDisposable {
 
   /** Sets a key, and returns the new revision. */
   async set(key: Data, value: Data, options: WriteOptions & Lifetime = {}): Promise<bigint> {
-    return (await this.#write(key, Op.put(key, value, options), options)).revision;
+    checkOptions('set', options, [...WRITE, ...LIFETIME]);
+    const { ttlMs, lease, keepLifetime } = options;
+    return (await this.#write({ key }, Op.put(key, value, { ttlMs, lease, keepLifetime }), options)).revision;
+  }
+
+  /** Sets a key to the JSON of a value, and returns the new revision. */
+  async setJson(key: Data, value: unknown, options: WriteOptions & Lifetime = {}): Promise<bigint> {
+    return this.set(key, jsonText(value), options);
   }
 
   /** Deletes a key or a range atomically, and returns the number of deleted keys. */
   async delete(keys: Keys, options: WriteOptions = {}): Promise<number> {
+    refuseMisplaced('delete', options, ['prefix', 'from', 'to', 'limit'], 'only its first argument selects the keys');
+    checkOptions('delete', options, WRITE);
     return (await this.#write(keys, Op.delete(keys), options)).results[0]!.count;
   }
 
   /** Adds to the decimal number in a key, and returns the sum. A missing key counts as 0. */
   async increment(key: Data, by: bigint | number = 1, options: WriteOptions = {}): Promise<bigint> {
-    return (await this.#write(key, Op.increment(key, by), options)).results[0]!.value;
+    checkOptions('increment', options, WRITE);
+    return (await this.#write({ key }, Op.increment(key, by), options)).results[0]!.value;
   }
 
   /** Runs `then` atomically if all checks hold, and else `otherwise`. */
-  async transact(transaction: Transaction, { signal }: CallOptions = {}): Promise<TxnResult> {
+  async transact(transaction: Transaction, options: CallOptions = {}): Promise<TxnResult> {
+    const missing = (['guard', 'idempotencyKey'] as const).filter(name => transaction[name] === undefined);
+    refuseMisplaced('transact', options, missing, "make it a field of the transaction, beside 'then'");
+    checkOptions('transact', options, CALL);
     const { when = [], then = [], otherwise, guard, idempotencyKey = randomUUID(), ...unknown } = transaction;
     // A misspelt condition would otherwise make the write unconditional.
     for (const name in unknown)
@@ -111,47 +143,57 @@ export class Client implements AsyncDisposable {
     // The caller can reuse its arrays before a later attempt.
     const txn = { compare: [...when], then: [...then], else: [...(otherwise ?? [])] };
     const writes = [...txn.then, ...txn.else].some(op => !('get' in op.toJSON()));
+    const isHeld = guard && Check.createRevision({ key: guard.key }, '=', BigInt(guard.revision));
     const answer = await this.#transport.call<BranchJson & { revision: Integer }>({
       method: 'POST',
       path: '/v1/txn',
-      body: guard ? { compare: [Check.createRevision(guard.key, '=', guard.revision)], then: [{ txn }] } : txn,
+      body: isHeld ? { compare: [isHeld], then: [{ txn }] } : txn,
       idempotencyKey: writes ? idempotencyKey : undefined,
       isKeyNamed: transaction.idempotencyKey !== undefined,
-      signal,
+      signal: options.signal,
     });
     const branch = guard ? answer.results[0]?.txn : answer;
     if (!branch) throw new NotHeld(`the lock with the token ${guard?.revision} is no longer held; nothing was changed`);
     if (!branch.succeeded && !otherwise) {
       throw new ConditionFailed('the condition did not hold; nothing was changed', 'revision_mismatch');
     }
-    return { succeeded: branch.succeeded, revision: BigInt(answer.revision), results: resultsOf(branch) };
+    return serializable({ succeeded: branch.succeeded, revision: BigInt(answer.revision), results: resultsOf(branch) });
   }
 
   /**
    * Watches a key or a range. The watch has begun when the promise resolves, and reconnects without a time limit.
    * It throws `Compacted` if history no longer has changes that it has missed.
    */
-  async watch(keys: Keys, { startRevision, snapshot, signal }: WatchOptions = {}): Promise<Watch> {
+  async watch(keys: Keys, options: WatchOptions = {}): Promise<Watch> {
+    checkOptions('watch', options, [...CALL, 'startRevision', 'snapshot']);
+    const { startRevision, snapshot, signal } = options;
     return Watch.open(this.#transport, { ...bounds(keys), start_revision: startRevision, snapshot }, signal);
   }
 
-  /** Reads a prefix or range into memory, and keeps the copy up to date until it is closed or the signal aborts. */
-  async mirror(prefix: Keys, { signal }: CallOptions = {}): Promise<Mirror> {
-    return Mirror.open(this.#transport, below(prefix), signal);
+  /** Reads a range into memory, and keeps it up to date until it or the client is closed, or the signal aborts. */
+  mirror(range: Range | { key: Data }, options?: CallOptions): Promise<Mirror>;
+  /** @deprecated Write `{ prefix }` in the place of plain text. */
+  mirror(prefix: Keys, options?: CallOptions): Promise<Mirror>;
+  async mirror(keys: Keys, options: CallOptions = {}): Promise<Mirror> {
+    checkOptions('mirror', options, CALL);
+    return Mirror.open(this.#transport, below(keys), options.signal);
   }
 
   /** Grants a lease and renews it. The default time to live is 10 s. The signal ends only the grant. */
-  async lease({ ttlMs = 10_000, signal }: CallOptions & { ttlMs?: number } = {}): Promise<Lease> {
+  async lease(options: CallOptions & { ttlMs?: number } = {}): Promise<Lease> {
+    checkOptions('lease', options, [...CALL, 'ttlMs']);
+    const { ttlMs = 10_000, signal } = options;
     const lease = await Lease.grant(this.#transport, duration('ttlMs', ttlMs), signal);
     this.#leases.add(lease);
     // `close` must wait for a revocation that has begun.
-    const forget = () => this.#leases.delete(lease);
-    lease.signal.addEventListener('abort', () => void Promise.resolve(lease.revocation).then(forget));
+    void lease.ended.then(() => this.#leases.delete(lease));
     return lease;
   }
 
   /** Waits for a lock in the order of arrival. The wait throws `NotHeld` if the lease of this client is lost. */
-  async lock(name: Data, { value = '', ttlMs, timeoutMs, signal }: LockOptions = {}): Promise<Lock> {
+  async lock(name: Data, options: LockOptions = {}): Promise<Lock> {
+    checkOptions('lock', options, [...CAMPAIGN, 'value']);
+    const { value = '', ttlMs, timeoutMs, signal } = options;
     const prefix = queueOf(name);
     if (timeoutMs !== undefined) duration('timeoutMs', timeoutMs, 0);
     const lease = await this.lease({ ttlMs, signal });
@@ -160,7 +202,7 @@ export class Client implements AsyncDisposable {
     try {
       const key = prefix + lease.id;
       const lock = new Lock({ key, revision: await this.set(key, value, { lease: lease.id, signal }) }, lease);
-      await turn(prefix, lock, await this.mirror(prefix, { signal: lease.signal }), timeoutMs);
+      await this.#queues.turn(prefix, lock, timeoutMs);
       return lock;
     } catch (error) {
       await lease.revoke();
@@ -172,20 +214,24 @@ export class Client implements AsyncDisposable {
   }
 
   /** Waits until this client leads an election. It is a `lock`, and `release` resigns. */
-  campaign(name: Data, value: Data, options: Omit<LockOptions, 'value'> = {}): Promise<Lock> {
-    return this.lock(name, { ...options, value });
+  async campaign(name: Data, value: Data, options: Omit<LockOptions, 'value'> = {}): Promise<Lock> {
+    checkOptions('campaign', options, CAMPAIGN);
+    const { ttlMs, timeoutMs, signal } = options;
+    return this.lock(name, { value, ttlMs, timeoutMs, signal });
   }
 
   /** Returns the leader of an election or the holder of a lock, if there is one. */
-  async leader(name: Data, { signal }: CallOptions = {}): Promise<Leader | undefined> {
+  async leader(name: Data, options: CallOptions = {}): Promise<Leader | undefined> {
+    checkOptions('leader', options, CALL);
     const prefix = queueOf(name);
-    return leaderOf(prefix, (await this.list(prefix, { signal })).records);
+    return leaderOf(prefix, (await this.#list({ prefix }, { signal: options.signal })).records);
   }
 
   /** Yields the result of `leader`, at first and whenever it changes. A slow reader skips leaders. */
   async *observe(name: Data, options: CallOptions = {}): AsyncGenerator<Leader | undefined, void> {
+    checkOptions('observe', options, CALL);
     const prefix = queueOf(name);
-    const queue = await this.mirror(prefix, options);
+    const queue = await this.mirror({ prefix }, { signal: options.signal });
     try {
       let last: string | undefined;
       for await (const { records } of queue) {
@@ -197,6 +243,15 @@ export class Client implements AsyncDisposable {
     } finally {
       queue.close();
     }
+  }
+
+  async #list(keys: Keys, options: ListOptions): Promise<Listing> {
+    const listing: Listing = { records: [], revision: 0n };
+    for await (const page of this.#pages('/v1/kv', listQuery(keys, options), options)) {
+      listing.records.push(...(page.kvs ?? []).map(kv => new KeyValue(kv)));
+      listing.revision = BigInt(page.revision);
+    }
+    return serializable(listing);
   }
 
   #write(keys: Keys, op: Op, { ifRevision, guard, signal }: WriteOptions): Promise<TxnResult> {
@@ -216,9 +271,12 @@ export class Client implements AsyncDisposable {
   }
 }
 
-function listQuery(prefix: Keys, { reverse, keysOnly, revision, agoMs, stale }: ListOptions): Query {
+function listQuery(keys: Keys, { reverse, keysOnly, revision, agoMs, stale }: ListOptions): Query {
   const ago = agoMs === undefined ? undefined : `${Math.round(agoMs)}ms`;
-  return { ...below(prefix), reverse, keys_only: keysOnly, revision, ago, consistency: stale ? 'stale' : undefined };
+  const { key, ...fields } = below(keys);
+  // A listing has no parameter for one key.
+  const range = key ? { from: key, to: Buffer.concat([key, Buffer.of(0)]) } : fields;
+  return { ...range, reverse, keys_only: keysOnly, revision, ago, consistency: stale ? 'stale' : undefined };
 }
 
 function queueOf(name: Data): string {

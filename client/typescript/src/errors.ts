@@ -1,5 +1,7 @@
 // The errors of calls. Invalid arguments and settings throw a `TypeError` instead.
 
+import { types } from 'node:util';
+
 /** The base of all errors of a call. */
 export class RaftkvError extends Error {
   /** The error code of the HTTP API, if a node has sent one. */
@@ -41,13 +43,18 @@ export class NotHeld extends RaftkvError {}
 /** Another client has held the lock until the time-out. This client has left the queue. */
 export class NotAcquired extends RaftkvError {}
 
+/** The client or the mirror was closed before this use. */
+export class Closed extends RaftkvError {}
+
 export function refusal(message: string, code: string): Refused {
   if (code === 'unauthenticated' || code === 'permission_denied') return new AccessDenied(message, code);
   return code === 'compacted' ? new Compacted(message, code) : new Refused(message, code);
 }
 
 export function messageOf(error: unknown): string {
+  // Under Jest, the errors of Node.js itself are no instances of the global `Error`.
+  if (!(error instanceof Error) && !types.isNativeError(error)) return String(error);
   // A host with several addresses fails with one error for each.
-  if (error instanceof AggregateError) return error.errors.map(messageOf).join(', ');
-  return error instanceof Error ? error.message.trim() : String(error);
+  if (error.name === 'AggregateError') return (error as AggregateError).errors.map(messageOf).join(', ');
+  return error.message.trim();
 }

@@ -3,7 +3,8 @@
 export { Client } from './client.js';
 export type { ClientOptions } from './settings.js';
 export type { CallOptions, ListOptions, ReadOptions, WriteOptions } from './options.js';
-export type { LockOptions, Transaction, WatchOptions } from './options.js';
+export type { Logger } from './log.js';
+export type { Guard, LockOptions, Transaction, WatchOptions } from './options.js';
 export type { Data, Keys, Range } from './keys.js';
 export type { Batch, Change, KeyValue, Listing, Token, WatchEvent } from './records.js';
 export { Check, Op, type Lifetime, type OpResult, type Relation, type TxnResult } from './txn.js';
@@ -12,4 +13,4 @@ export type { Mirror, View } from './mirror.js';
 export type { Lease } from './lease.js';
 export type { Leader, Lock } from './lock.js';
 export { RaftkvError, Unavailable, OutcomeUnknown, Refused, AccessDenied, Compacted } from './errors.js';
-export { ConditionFailed, NotHeld, NotAcquired } from './errors.js';
+export { ConditionFailed, NotHeld, NotAcquired, Closed } from './errors.js';

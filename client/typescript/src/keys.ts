@@ -1,6 +1,9 @@
 // Keys, values and ranges, and their form in requests and answers.
 
 import { isUtf8 } from 'node:buffer';
+import { types } from 'node:util';
+
+import { checkOptions, unknownNames, warnOnce } from './arguments.js';
 
 /** A key or a value. Text is stored as UTF-8. */
 export type Data = string | Uint8Array;
@@ -8,15 +11,22 @@ export type Data = string | Uint8Array;
 /** All keys with a prefix, or the keys from `from` up to `to`, which is excluded. */
 export type Range = { prefix: Data } | { from: Data; to?: Data };
 
-/** One key, or a range. */
-export type Keys = Data | Range;
+/** One key, or a range. `{ key }` is the explicit form of one key, for a key that ends in `/`. */
+export type Keys = Data | Range | { key: Data };
 
 export type Fields = Record<string, Buffer>;
 
 const ESCAPED_BYTE = /([\udc80-\udcff])/u;
+const SLASH = 0x2f;
+
+const FORMS = 'use { prefix }, { from, to } or { key }';
+const PREFIX = "plain text as a prefix is deprecated: write { prefix: 'app/' } in list, scan, count and mirror";
+const ONE_KEY =
+  "plain text that ends in '/' means one key in watch, delete and transactions: " +
+  "write { prefix: 'app/' } for the keys below it, or { key: 'app/' }";
 
 export function toBytes(data: Data): Buffer {
-  if (data instanceof Uint8Array) return Buffer.from(data.buffer, data.byteOffset, data.byteLength);
+  if (types.isUint8Array(data)) return Buffer.from(data.buffer, data.byteOffset, data.byteLength);
   if (typeof data !== 'string') {
     throw new TypeError(`keys and values must be a string or a Uint8Array, not ${typeof data}: convert the argument`);
   }
@@ -37,8 +47,8 @@ export function toKey(data: Data): string {
   return key;
 }
 
-function isRange(keys: Keys): keys is Range {
-  return typeof keys === 'object' && keys !== null && !(keys instanceof Uint8Array);
+function isData(keys: Keys): keys is Data {
+  return typeof keys !== 'object' || keys === null || types.isUint8Array(keys);
 }
 
 export function keyBytes(key: Data): Buffer {
@@ -47,16 +57,38 @@ export function keyBytes(key: Data): Buffer {
   return bytes;
 }
 
-/** Returns the parameters or fields that select the keys. */
+/** Returns the parameters or fields that select the keys. Text is one key. */
 export function bounds(keys: Keys): Fields {
-  if (!isRange(keys)) return { key: keyBytes(keys) };
+  if (isData(keys)) {
+    const key = keyBytes(keys);
+    if (key.at(-1) === SLASH) warnOnce(ONE_KEY, 'DeprecationWarning');
+    return { key };
+  }
+  checkOptions('a range', keys, fieldsOf(keys));
   if ('prefix' in keys) return { prefix: toBytes(keys.prefix) };
-  return { from: toBytes(keys.from), ...(keys.to !== undefined && { to: toBytes(keys.to) }) };
+  if ('from' in keys) return { from: toBytes(keys.from), ...(keys.to !== undefined && { to: toBytes(keys.to) }) };
+  return { key: keyBytes(keys.key) };
 }
 
-/** Like `bounds`, for calls in which text is a prefix. */
-export function below(prefix: Keys): Fields {
-  return bounds(isRange(prefix) ? prefix : { prefix });
+/** Like `bounds`, but refuses each unknown field: if it was meant as a limit, the delete would remove too much. */
+export function boundsOfDelete(keys: Keys): Fields {
+  const [name] = isData(keys) ? [] : unknownNames(keys, fieldsOf(keys));
+  if (name !== undefined) throw new TypeError(`the range of this delete cannot have '${name}': ${FORMS}`);
+  return bounds(keys);
+}
+
+/** Like `bounds`, for the calls in which 0.6 took text for a prefix. */
+export function below(keys: Keys): Fields {
+  if (!isData(keys)) return bounds(keys);
+  warnOnce(PREFIX, 'DeprecationWarning');
+  return bounds({ prefix: keys });
+}
+
+function fieldsOf(keys: object): string[] {
+  if ('prefix' in keys) return ['prefix'];
+  if ('from' in keys) return ['from', 'to'];
+  if ('key' in keys) return ['key'];
+  throw new TypeError(`an object with the fields [${Object.keys(keys).join(', ')}] is no range: ${FORMS}`);
 }
 
 export function toJson(fields: Fields): Record<string, string> {

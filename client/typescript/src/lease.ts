@@ -1,8 +1,10 @@
 // Leases that renew themselves, and know when they may have ended.
 
 import { randomUUID } from 'node:crypto';
+import { once, setMaxListeners } from 'node:events';
 
-import { ATTEMPT_MS, Attempts, sleep } from './attempts.js';
+import { ATTEMPT_MS, Attempts } from './attempts.js';
+import { Moment } from './clock.js';
 import { messageOf, NotHeld, OutcomeUnknown, Refused, Unavailable } from './errors.js';
 import type { Request, Transport } from './transport.js';
 
@@ -16,31 +18,38 @@ export class Lease implements AsyncDisposable {
   readonly #transport: Transport;
   readonly #ttlMs: number;
   readonly #loss = new AbortController();
-  #until = 0;
-  #expiry: NodeJS.Timeout | undefined;
-  /** @internal */
-  revocation: Promise<unknown> | undefined;
+  /** A time before the cluster last started to count the time to live. */
+  #renewed: Moment;
+  #revocation: Promise<unknown> | undefined;
+  /**
+   * Resolves when the lease is lost, or its revocation is over.
+   * @internal
+   */
+  readonly ended: Promise<unknown>;
 
-  // `begun` is a time before the cluster started to count the time to live.
-  private constructor(transport: Transport, id: string, ttlMs: number, begun: number) {
+  private constructor(transport: Transport, id: string, ttlMs: number, renewed: Moment) {
     this.id = id;
     this.#transport = transport;
     this.#ttlMs = ttlMs;
-    this.#keepAlive(begun).catch((error: unknown) => this.lose(messageOf(error)));
+    this.#renewed = renewed;
+    // Any number of calls can run under the signal of a lock.
+    setMaxListeners(0, this.signal);
+    this.ended = once(this.signal, 'abort').then(() => this.#revocation);
+    Promise.all([this.#keepAlive(), this.#awaitExpiry()]).catch((error: unknown) => this.lose(messageOf(error)));
   }
 
   /** @internal */
   static async grant(transport: Transport, ttlMs: number, signal: AbortSignal | undefined): Promise<Lease> {
     const deadline = performance.now() + transport.timeoutMs;
     const request: Request = { method: 'POST', path: '/v1/leases', body: { ttl_seconds: ttlMs / 1000 }, signal };
-    for (let begun = performance.now(); begun < deadline; begun = performance.now()) {
+    for (let leftMs = transport.timeoutMs; leftMs > 0; leftMs = deadline - performance.now()) {
       try {
-        const attempts = attemptsFor(transport, ttlMs, deadline - begun);
-        const { id } = await transport.repeat<{ id: string }>(attempts, { ...request, idempotencyKey: randomUUID() });
+        const attempts = attemptsFor(transport, ttlMs, leftMs);
+        const { id } = await transport.call<{ id: string }>({ ...request, idempotencyKey: randomUUID() }, attempts);
         // Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
-        if (performance.now() - begun > ttlMs / 3)
-          begun = await renew(transport, id, ttlMs, transport.timeoutMs, signal);
-        return new Lease(transport, id, ttlMs, begun);
+        let renewed = attempts.first!;
+        if (renewed.ageMs > ttlMs / 3) renewed = await renew(transport, id, ttlMs, transport.timeoutMs, signal);
+        return new Lease(transport, id, ttlMs, renewed);
       } catch (error) {
         signal?.throwIfAborted();
         // A lease whose id is unknown has no keys, and expires.
@@ -54,7 +63,7 @@ export class Lease implements AsyncDisposable {
 
   /** Whether the lease is known to exist. This turns false before the cluster lets the lease expire. */
   get held(): boolean {
-    if (performance.now() >= this.#until) this.#expire();
+    if (this.#renewed.ageMs >= this.#ttlMs * TRUSTED_PART) this.lose('no renewal has succeeded in time');
     return !this.signal.aborted;
   }
 
@@ -67,9 +76,9 @@ export class Lease implements AsyncDisposable {
   async revoke(): Promise<void> {
     const attempts = attemptsFor(this.#transport, this.#ttlMs, Math.min(this.#ttlMs, this.#transport.timeoutMs));
     const request: Request = { method: 'DELETE', path: `/v1/leases/${this.id}` };
-    this.revocation ??= this.#transport.repeat(attempts, request).catch(() => undefined);
-    this.lose('it was released');
-    await this.revocation;
+    this.#revocation ??= this.#transport.upkeep(request, attempts).catch(() => undefined);
+    this.#loss.abort(new NotHeld('the lease is no longer held: it was released'));
+    await this.#revocation;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -78,33 +87,34 @@ export class Lease implements AsyncDisposable {
 
   /** @internal */
   lose(cause: string): void {
-    clearTimeout(this.#expiry);
+    if (this.signal.aborted) return;
     this.#loss.abort(new NotHeld(`the lease is no longer held: ${cause}`));
+    this.#transport.log.warn(`the lease ${this.id} is lost: ${cause}`);
   }
 
-  #expire(): void {
-    this.lose('no renewal has succeeded in time');
+  async #keepAlive(): Promise<void> {
+    while (this.held) {
+      await this.#renewed.reach(this.#ttlMs / 3, this.signal);
+      if (!this.held) return;
+      const renewed = await renew(this.#transport, this.id, this.#ttlMs, Infinity, this.signal);
+      if (this.held) this.#renewed = renewed;
+    }
   }
 
-  async #keepAlive(begun: number): Promise<void> {
-    do {
-      this.#until = begun + this.#ttlMs * TRUSTED_PART;
-      clearTimeout(this.#expiry);
-      this.#expiry = setTimeout(() => this.#expire(), Math.max(0, this.#until - performance.now()));
-      await sleep(begun + this.#ttlMs / 3 - performance.now(), this.signal);
-      if (this.held) begun = await renew(this.#transport, this.id, this.#ttlMs, Infinity, this.signal);
-    } while (this.held);
+  /** Aborts the signal in time, even if nobody reads `held`. */
+  async #awaitExpiry(): Promise<void> {
+    while (this.held) await this.#renewed.reach(this.#ttlMs * TRUSTED_PART, this.signal);
   }
 }
 
-/** Gives a silent node up early enough to reach two others. */
+/** Gives a silent node up early enough to reach two others, also behind a single URL. */
 function attemptsFor(transport: Transport, ttlMs: number, timeoutMs: number): Attempts {
-  return new Attempts(transport.nodes, timeoutMs, Math.min(ATTEMPT_MS, ttlMs / 5));
+  return new Attempts(transport, timeoutMs, Math.min(ATTEMPT_MS, ttlMs / 5), 3);
 }
 
 /** Returns the time at which the successful request was sent. */
 async function renew(transport: Transport, id: string, ttlMs: number, timeoutMs: number, signal?: AbortSignal) {
   const attempts = attemptsFor(transport, ttlMs, timeoutMs);
-  await transport.repeat(attempts, { method: 'POST', path: `/v1/leases/${id}/renew`, signal });
-  return attempts.begun;
+  await transport.upkeep({ method: 'POST', path: `/v1/leases/${id}/renew`, signal }, attempts);
+  return attempts.latest;
 }

@@ -1,9 +1,7 @@
 // Locks and elections: queues of the keys `NAME/LEASE`, in the order of their creation.
 
-import { messageOf, NotAcquired } from './errors.js';
 import type { Lease } from './lease.js';
-import type { Mirror } from './mirror.js';
-import type { KeyValue, Token } from './records.js';
+import { serializable, type KeyValue, type Token } from './records.js';
 
 /** The holder of a lock, or the leader of an election. */
 export interface Leader {
@@ -21,7 +19,7 @@ export class Lock implements AsyncDisposable {
 
   /** @internal */
   constructor(token: Token, lease: Lease) {
-    this.token = token;
+    this.token = serializable(token);
     this.lease = lease;
   }
 
@@ -51,42 +49,13 @@ export function leaderOf(prefix: string, records: Iterable<KeyValue>): Leader | 
     if (!isInQueue(record.key.slice(prefix.length), record.lease)) continue;
     if (!first || record.createRevision < first.createRevision) first = record;
   }
-  return first && { token: { key: first.key, revision: first.createRevision }, value: first.text };
+  return first && { token: serializable({ key: first.key, revision: first.createRevision }), value: first.text };
 }
 
 /** Other keys can share the prefix. Clients of etcd write their lease as a hexadecimal or decimal number. */
-function isInQueue(name: string, lease: string | undefined): boolean {
+export function isInQueue(name: string, lease: string | undefined): boolean {
   if (/^[0-9a-f]{16}$/.test(name)) return true;
   if (lease === undefined) return false;
   const number = BigInt.asIntN(64, BigInt(`0x${lease}`));
   return [number.toString(16), number.toString()].includes(name.replace(/^0+/, ''));
-}
-
-/** Waits until the key of `lock` is the first in the queue. Its deletion, also later, ends the lease. */
-export async function turn(prefix: string, { token, lease }: Lock, queue: Mirror, timeoutMs?: number): Promise<void> {
-  let timer: NodeJS.Timeout | undefined;
-  let isFirst = false;
-  await new Promise<void>((resolve, reject) => {
-    const giveUp = () => {
-      reject(
-        new NotAcquired(`another client has held '${prefix.slice(0, -1)}' for the whole time-out of ${timeoutMs} ms`),
-      );
-    };
-    const follow = async () => {
-      for await (const { records, revision } of queue) {
-        // An older view is from a node that lags.
-        if (revision < token.revision) continue;
-        if (records.get(token.key)?.createRevision !== token.revision)
-          throw new Error('the key of its lock was deleted');
-        isFirst ||= leaderOf(prefix, records.values())?.token.key === token.key;
-        if (isFirst) resolve();
-        else if (timeoutMs !== undefined) timer ??= setTimeout(giveUp, timeoutMs);
-      }
-    };
-    follow()
-      .catch((error: unknown) => lease.lose(messageOf(error)))
-      .then(resolve, reject);
-  }).finally(() => clearTimeout(timer));
-  // After a pause of this program, the view can be older than the end of the lease.
-  if (!lease.held) lease.signal.throwIfAborted();
 }

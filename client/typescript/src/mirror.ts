@@ -1,11 +1,15 @@
 // Mirrors: copies of a range in memory that follow a watch.
 
-import { sleep } from './attempts.js';
-import { Refused } from './errors.js';
+import { setTimeout } from 'node:timers/promises';
+
+import { Moment, sleep } from './clock.js';
+import { Closed, messageOf, Refused } from './errors.js';
 import { toKey, type Data } from './keys.js';
-import type { Batch, KeyValue } from './records.js';
+import { serializable, type Batch, type KeyValue } from './records.js';
 import type { Query, Transport } from './transport.js';
 import { batches, Ending } from './watch.js';
+
+const REFUSED_PAUSE_MS = 1000;
 
 /** The state of a mirror. It never changes, and has only whole transactions. */
 export interface View {
@@ -14,14 +18,18 @@ export interface View {
   revision: bigint;
 }
 
-/** A live copy of a range. While no node can be reached, it keeps its last state. */
+/**
+ * A live copy of a range. It lives until it or its client is closed. While no node can be reached, it keeps its last
+ * state, and `ageMs` grows. While the cluster refuses it, for example for a missing permission, its reads throw.
+ */
 export class Mirror implements AsyncIterable<View>, Disposable {
   readonly #ending: Ending;
   #records = new Map<string, KeyValue>();
   #isShared = false;
   #revision = 0n;
   #updates = 0;
-  #contact = 0;
+  #contact = new Moment();
+  #refusal: Refused | undefined;
   #readers: (() => void)[] = [];
 
   private constructor(ending: Ending) {
@@ -30,33 +38,45 @@ export class Mirror implements AsyncIterable<View>, Disposable {
   }
 
   /** @internal */
-  static async open(transport: Transport, query: Query, signal: AbortSignal | undefined): Promise<Mirror> {
-    const mirror = new Mirror(new Ending(signal));
-    mirror.#follow(transport, { ...query, snapshot: true }).catch((error: unknown) => mirror.#ending.abort(error));
+  static async open(
+    transport: Transport,
+    query: Query,
+    signal: AbortSignal | undefined,
+    timeoutMs = transport.timeoutMs,
+  ): Promise<Mirror> {
+    const mirror = new Mirror(new Ending(signal, transport.closed));
+    const following = mirror.#follow(transport, { ...query, snapshot: true }, timeoutMs);
+    following.catch((error: unknown) => mirror.#ending.abort(error));
     await mirror.#waitBeyond(0);
     return mirror;
   }
 
-  /** Returns the record of a key, without a request. Throws the error that has stopped the mirror, if any. */
+  /** Returns the record of a key, without a request. Throws if the mirror is closed or refused. */
   get(key: Data): KeyValue | undefined {
     this.#check();
     return this.#records.get(toKey(key));
   }
 
-  /** Returns the current state, without a request. Throws the error that has stopped the mirror, if any. */
+  /** Like `get`, for the value as parsed JSON. Nothing checks that the result is a `T`. */
+  getJson<T = unknown>(key: Data): T | undefined {
+    return this.get(key)?.json<T>();
+  }
+
+  /** Returns the current state, without a request. Throws if the mirror is closed or refused. */
   view(): View {
     this.#check();
     this.#isShared = true;
-    return { records: this.#records, revision: this.#revision };
+    return serializable({ records: this.#records, revision: this.#revision });
   }
 
   /** The time since a node last updated or confirmed the state. A connected node does so each second. */
   get ageMs(): number {
-    return performance.now() - this.#contact;
+    return this.#contact.ageMs;
   }
 
   /** Yields the current view, and then a new one after each change. A slow reader skips states. */
   async *[Symbol.asyncIterator](): AsyncGenerator<View, void> {
+    this.#check();
     for (let seen = 0; ;) {
       await this.#waitBeyond(seen);
       if (this.#ending.isClosed) return;
@@ -75,7 +95,9 @@ export class Mirror implements AsyncIterable<View>, Disposable {
   }
 
   #check(): void {
-    if (!this.#ending.isClosed) this.#ending.signal.throwIfAborted();
+    if (this.#ending.isClosed) throw new Closed('the mirror is closed: keep it open for as long as it is read');
+    this.#ending.signal.throwIfAborted();
+    if (this.#refusal) throw this.#refusal;
   }
 
   async #waitBeyond(updates: number): Promise<void> {
@@ -85,24 +107,37 @@ export class Mirror implements AsyncIterable<View>, Disposable {
     }
   }
 
-  async #follow(transport: Transport, query: Query): Promise<never> {
+  async #follow(transport: Transport, query: Query, firstMs: number): Promise<never> {
     const { signal } = this.#ending;
     for (;;) {
       try {
-        const timeoutMs = this.#updates > 0 ? Infinity : transport.timeoutMs;
-        for await (const batch of batches(transport, query, timeoutMs, signal)) this.#apply(batch);
+        const timeoutMs = this.#updates > 0 ? Infinity : firstMs;
+        for await (const batch of batches(transport, query, timeoutMs, signal)) {
+          if (this.#refusal) transport.log.info('a mirror that was refused is up to date again');
+          this.#apply(batch);
+        }
       } catch (error) {
+        if (!(error instanceof Refused) || this.#updates === 0) throw error;
         // A new snapshot replaces the changes that the watch cannot get.
-        const hasGap = error instanceof Refused && (error.code === 'compacted' || error.code === 'too_large');
-        if (!hasGap || this.#updates === 0) throw error;
-        await sleep(100, signal);
+        if (error.code === 'compacted' || error.code === 'too_large') await sleep(100, signal);
+        else await this.#outwait(error, transport);
       }
     }
   }
 
+  /** Passes a refusal on to the readers, and pauses. An administrator may give the permission back. */
+  async #outwait(refusal: Refused, { log }: Transport): Promise<void> {
+    if (!this.#refusal) log.warn(`a mirror is refused, and keeps trying: ${messageOf(refusal)}`);
+    this.#refusal = refusal;
+    this.#notify();
+    // A program that gives up after the error must be able to end.
+    await setTimeout(REFUSED_PAUSE_MS, undefined, { signal: this.#ending.signal, ref: false });
+  }
+
   #apply({ revision, events, isSnapshot }: Batch): void {
+    this.#refusal = undefined;
     this.#revision = revision;
-    this.#contact = performance.now();
+    this.#contact = new Moment();
     if (events.length === 0 && !isSnapshot) return;
     if (isSnapshot || this.#isShared) this.#records = new Map(isSnapshot ? [] : this.#records);
     this.#isShared = false;

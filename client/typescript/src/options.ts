@@ -4,6 +4,9 @@ import type { Data } from './keys.js';
 import type { Token } from './records.js';
 import type { Check, Op } from './txn.js';
 
+/** A fencing token, or what `JSON.parse` makes of one that was sent to another program. */
+export type Guard = Token | { key: string; revision: string };
+
 export interface CallOptions {
   /** Ends the call with the signal's reason, or with `OutcomeUnknown` if a write was already sent. */
   signal?: AbortSignal;
@@ -28,7 +31,7 @@ export interface WriteOptions extends CallOptions {
   /** The write throws `ConditionFailed` unless this is the key's `modRevision`. 0 requires a missing key. */
   ifRevision?: bigint;
   /** The write throws `NotHeld` unless the lock of this token is still held. */
-  guard?: Token;
+  guard?: Guard;
 }
 
 export interface Transaction {
@@ -38,7 +41,7 @@ export interface Transaction {
   /** The operations to run if a check fails. Without this list, the call then throws `ConditionFailed`. */
   otherwise?: Op[];
   /** The transaction throws `NotHeld` unless the lock of this token is still held. */
-  guard?: Token;
+  guard?: Guard;
   /** For 24 hours, a repeated call with this key returns the first result, even after `OutcomeUnknown`. */
   idempotencyKey?: string;
 }

@@ -1,6 +1,9 @@
 // What reads and watches return.
 
+import { isUtf8 } from 'node:buffer';
+
 import type { ChangeJson, RecordJson } from './documents.js';
+import { messageOf } from './errors.js';
 import { fromJson, toBytes, toKey } from './keys.js';
 
 /** A key with its value. */
@@ -33,6 +36,22 @@ export class KeyValue {
   /** The value as UTF-8, with U+FFFD in place of invalid bytes. */
   get text(): string {
     return toBytes(this.value).toString();
+  }
+
+  /** Parses the value as JSON, or throws a `SyntaxError`. Nothing checks that the result is a `T`. */
+  json<T = unknown>(): T {
+    try {
+      return JSON.parse(this.text) as T;
+    } catch (cause) {
+      throw new SyntaxError(`the value of '${this.key}' is not JSON: ${messageOf(cause)}`, { cause });
+    }
+  }
+
+  /** The form for `JSON.stringify`: integers are text, and a value that is not UTF-8 is in `valueBase64`. */
+  toJSON(): object {
+    const { key, value, ...rest } = this;
+    const shown = isUtf8(value) ? { value: this.text } : { valueBase64: toBytes(value).toString('base64') };
+    return { key, ...shown, ...jsonOf(rest) };
   }
 }
 
@@ -72,15 +91,27 @@ export interface Token {
   revision: bigint;
 }
 
+/** Lets `JSON.stringify` accept a result. The method is not enumerable, so the result still equals a plain object. */
+export function serializable<T extends object>(result: T): T {
+  return Object.defineProperty(result, 'toJSON', { value: () => jsonOf(result) });
+}
+
+/** JSON has no `bigint`, and its numbers lose digits. It would also turn a `Map` into `{}`. */
+function jsonOf(result: object): object {
+  const convert = (value: unknown): unknown =>
+    typeof value === 'bigint' ? value.toString() : value instanceof Map ? Object.fromEntries(value) : value;
+  return Object.fromEntries(Object.entries(result).map(([name, value]) => [name, convert(value)]));
+}
+
 export function keyOf(json: RecordJson): string {
   return json.key ?? toKey(fromJson(undefined, json.key_base64));
 }
 
 export function changeOf(key: string, json: ChangeJson): Change {
-  return {
+  return serializable({
     revision: BigInt(json.revision),
     record: json.deleted ? undefined : new KeyValue({ ...json, mod_revision: json.revision }, key),
     time: json.time === undefined ? undefined : new Date(json.time),
     author: json.author,
-  };
+  });
 }

@@ -4,11 +4,14 @@ import { readFileSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { createSecureContext, type SecureContext } from 'node:tls';
 
+import { checkOptions } from './arguments.js';
+import { Certificates } from './certificates.js';
 import { messageOf } from './errors.js';
+import { DEFAULT_LOGGER, type Logger } from './log.js';
 
 /** A missing option comes from kvctl's variable, such as `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. */
 export interface ClientOptions {
-  /** The URLs of the HTTP ports of all nodes. Default: those of `raftkv dev`. */
+  /** The URLs of the nodes' HTTP ports, or one URL that leads to all nodes. Default: those of `raftkv dev`. */
   endpoints?: string | string[];
   /** The limit of each request with its retries. Default: 10 s. */
   timeoutMs?: number;
@@ -19,22 +22,58 @@ export interface ClientOptions {
   password?: string;
   /** A PEM file with the trusted authorities. */
   tlsCa?: string;
-  /** A PEM file with the certificate of the client. */
+  /** A PEM file with the certificate of the client. The three PEM files are read again when they change. */
   tlsCert?: string;
   /** A PEM file with its private key. */
   tlsKey?: string;
+  /** Receives reports about background work. Default: warnings go to `console`, the rest to `NODE_DEBUG=raftkv`. */
+  logger?: Logger;
+  /** @internal */
+  variables?: NodeJS.ProcessEnv;
 }
 
-/** Returns the header field `Authorization` for the next request. */
-export type Login = () => string;
+export interface Settings {
+  urls: string[];
+  timeoutMs: number;
+  log: Logger;
+  certificates: Certificates | undefined;
+  login: Login | undefined;
+  isLoginReplaceable: boolean;
+}
+
+interface Login {
+  /** Returns the header field `Authorization` for the next request. */
+  field(): string;
+  isFromFile: boolean;
+}
+
+const OPTIONS = 'endpoints timeoutMs token tokenFile user password tlsCa tlsCert tlsKey logger'.split(' ');
 
 const LOCAL_NODES = 'http://localhost:8080,http://localhost:8081,http://localhost:8082';
 
 /** A longer timer of Node.js fires at once. */
 const LONGEST_MS = 2 ** 31 - 1;
 
-function variable(name: string): string | undefined {
-  return process.env[`KVCTL_${name}`] || undefined;
+export function settingsOf(options: ClientOptions): Settings {
+  if (typeof options !== 'object' || Array.isArray(options)) {
+    throw new TypeError("the options must be an object, such as { endpoints: 'http://localhost:8080' }");
+  }
+  checkOptions('Client', { ...options, variables: undefined }, OPTIONS);
+  const log = options.logger ?? DEFAULT_LOGGER;
+  if ([log.debug, log.info, log.warn].some(method => typeof method !== 'function')) {
+    throw new TypeError('the logger must have the methods debug, info and warn, as `console` has');
+  }
+  const urls = endpointsOf(options);
+  const timeoutMs = duration('timeoutMs', options.timeoutMs ?? 10_000);
+  const certificates = tlsOf(urls, options, log);
+  const login = loginOf(urls, options);
+  // Without a token or a password, the certificate is the login.
+  const isLoginReplaceable = login?.isFromFile ?? Boolean(options.tlsCert ?? variable('TLS_CERT', options));
+  return { urls, timeoutMs, log, certificates, login, isLoginReplaceable };
+}
+
+function variable(name: string, { variables = process.env }: ClientOptions): string | undefined {
+  return variables[`KVCTL_${name}`] || undefined;
 }
 
 export function duration(name: string, ms: number, least = 1): number {
@@ -43,7 +82,8 @@ export function duration(name: string, ms: number, least = 1): number {
   return ms;
 }
 
-export function endpointsOf({ endpoints = variable('ENDPOINTS') ?? LOCAL_NODES }: ClientOptions): string[] {
+function endpointsOf(options: ClientOptions): string[] {
+  const { endpoints = variable('ENDPOINTS', options) ?? LOCAL_NODES } = options;
   const list = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
   const urls = list.map(url => url.trim().replace(/\/+$/, ''));
   if (urls.length === 0) {
@@ -59,8 +99,9 @@ export function endpointsOf({ endpoints = variable('ENDPOINTS') ?? LOCAL_NODES }
   return [...new Set(urls)];
 }
 
-export function tlsOf(endpoints: string[], options: ClientOptions): SecureContext | undefined {
-  const { tlsCa = variable('TLS_CA'), tlsCert = variable('TLS_CERT'), tlsKey = variable('TLS_KEY') } = options;
+function tlsOf(endpoints: string[], options: ClientOptions, log: Logger): Certificates | undefined {
+  const { tlsCa = variable('TLS_CA', options) } = options;
+  const { tlsCert = variable('TLS_CERT', options), tlsKey = variable('TLS_KEY', options) } = options;
   if (!tlsCa && !tlsCert && !tlsKey) return undefined;
   const plain = endpoints.find(url => url.startsWith('http:'));
   if (plain)
@@ -68,6 +109,13 @@ export function tlsOf(endpoints: string[], options: ClientOptions): SecureContex
   if (!tlsCert !== !tlsKey) {
     throw new TypeError('a client certificate needs both tlsCert and tlsKey (KVCTL_TLS_CERT and KVCTL_TLS_KEY)');
   }
+  // The program can change its directory before a file is read again.
+  const files = [tlsCa, tlsCert, tlsKey].map(file => file && resolve(file));
+  const given = files.filter((file): file is string => Boolean(file));
+  return new Certificates(given, () => secureContextOf(files), log);
+}
+
+function secureContextOf([tlsCa, tlsCert, tlsKey]: (string | undefined)[]): SecureContext {
   const ca = pem('tlsCa (KVCTL_TLS_CA)', tlsCa);
   const cert = pem('tlsCert (KVCTL_TLS_CERT)', tlsCert);
   const key = pem('tlsKey (KVCTL_TLS_KEY)', tlsKey);
@@ -84,29 +132,33 @@ function pem(setting: string, file: string | undefined): string | undefined {
   return text;
 }
 
-export function loginOf(endpoints: string[], options: ClientOptions): Login | undefined {
+function loginOf(endpoints: string[], options: ClientOptions): Login | undefined {
   let { token, tokenFile, user } = options;
   const given = [token, tokenFile, user].filter(setting => setting !== undefined).length;
   if (given > 1) throw new TypeError('token, tokenFile and user exclude each other: give one');
   if (given === 0) {
-    user = variable('USER');
-    if (options.password === undefined) [token, tokenFile] = [variable('TOKEN'), variable('TOKEN_FILE')];
+    user = variable('USER', options);
+    if (options.password === undefined) {
+      [token, tokenFile] = [variable('TOKEN', options), variable('TOKEN_FILE', options)];
+    }
   }
   let field: string;
   if (token !== undefined || tokenFile !== undefined) {
     const exposed = endpoints.find(url => url.startsWith('http:') && !isLoopback(url));
     if (exposed)
       throw new TypeError(`a token is sent only over TLS or to a loopback address: use https:// for ${exposed}`);
-    if (token === undefined && tokenFile !== undefined) return fromFile(resolve(tokenFile));
+    if (token === undefined && tokenFile !== undefined) {
+      return { field: fromFile(resolve(tokenFile)), isFromFile: true };
+    }
     field = bearer(token ?? '');
   } else if (user !== undefined) {
-    field = basic(user, options.password);
+    field = basic(user, options);
   } else if (options.password !== undefined) {
     throw new TypeError('the password has no user: pass user, or set KVCTL_USER');
   } else {
     return undefined;
   }
-  return () => field;
+  return { field: () => field, isFromFile: false };
 }
 
 function isLoopback(url: string): boolean {
@@ -120,8 +172,9 @@ function bearer(token: string): string {
   return `Bearer ${token.trim()}`;
 }
 
-function basic(user: string, password = variable('PASSWORD')): string {
-  const file = variable('PASSWORD_FILE');
+function basic(user: string, options: ClientOptions): string {
+  let { password = variable('PASSWORD', options) } = options;
+  const file = variable('PASSWORD_FILE', options);
   if (file) password ??= read('the password file', file).split(/\r?\n/)[0];
   if (password === undefined && !user.includes(':')) {
     throw new TypeError('the user has no password: pass one, or set KVCTL_PASSWORD or KVCTL_PASSWORD_FILE');
@@ -129,7 +182,7 @@ function basic(user: string, password = variable('PASSWORD')): string {
   return `Basic ${Buffer.from(password === undefined ? user : `${user}:${password}`).toString('base64')}`;
 }
 
-function fromFile(file: string): Login {
+function fromFile(file: string): () => string {
   let field = bearer(read('the token file', file));
   return () => {
     try {

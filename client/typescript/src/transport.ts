@@ -1,15 +1,19 @@
 // HTTP requests, and their repetition at one node after another.
 
-import { once } from 'node:events';
+import { once, setMaxListeners } from 'node:events';
 import * as http from 'node:http';
 import * as https from 'node:https';
 import { buffer } from 'node:stream/consumers';
-import type { SecureContext, TLSSocket } from 'node:tls';
+import type { TLSSocket } from 'node:tls';
 
 import { Attempts, Failure, failureOf } from './attempts.js';
+import { refusalOfCertificate } from './certificates.js';
 import { isError, parse, stringify } from './documents.js';
-import { messageOf, OutcomeUnknown, RaftkvError, Refused, Unavailable } from './errors.js';
-import type { Login } from './settings.js';
+import { Endpoint, type Route } from './endpoint.js';
+import { Closed, messageOf, OutcomeUnknown, RaftkvError, Refused } from './errors.js';
+import { Limiter } from './limiter.js';
+import type { Logger } from './log.js';
+import type { Settings } from './settings.js';
 
 export type Query = Record<string, Buffer | string | number | bigint | boolean | undefined>;
 
@@ -26,66 +30,78 @@ export interface Request {
   signal?: AbortSignal;
 }
 
-/** Further calls wait, so that a burst does not use up the connections of a node. */
-const PARALLEL_CALLS = 64;
 /** Time after a call for which its key is kept, because an attempt can still be under way. */
 const LATE_ATTEMPT_SECONDS = 300;
 const MAX_KEY_SECONDS = 86_400;
+const CLOSED = 'the client is closed';
 
 export class Transport {
-  readonly #http = new http.Agent({ keepAlive: true });
-  readonly #https: https.Agent;
-  readonly #login: Login | undefined;
-  /** Each function starts a waiting call. */
-  readonly #waiting = new Set<() => void>();
-  #running = 0;
-  #isClosed = false;
+  /** In the order of preference, which all calls share. */
+  readonly endpoints: Endpoint[];
+  readonly timeoutMs: number;
+  readonly log: Logger;
+  /** Whether the token or the certificate is in a file, where a new one can appear. */
+  readonly isLoginReplaceable: boolean;
+  readonly #settings: Settings;
+  readonly #calls = new Limiter();
+  readonly #upkeep = new Limiter();
+  readonly #outgoing = new Set<http.ClientRequest>();
+  readonly #closed = new AbortController();
+  #isClosing = false;
 
-  constructor(
-    readonly nodes: string[],
-    readonly timeoutMs: number,
-    secureContext: SecureContext | undefined,
-    login: Login | undefined,
-  ) {
-    this.#https = new https.Agent({ keepAlive: true, secureContext });
-    this.#login = login;
+  constructor(settings: Settings) {
+    this.endpoints = settings.urls.map(url => new Endpoint(url));
+    this.timeoutMs = settings.timeoutMs;
+    this.log = settings.log;
+    this.isLoginReplaceable = settings.isLoginReplaceable;
+    this.#settings = settings;
+    setMaxListeners(0, this.closed);
+  }
+
+  /** Aborts when the client is closed. */
+  get closed(): AbortSignal {
+    return this.#closed.signal;
   }
 
   /** Refuses all further requests but revocations, and closes the connections after those. */
   async close(revoke: () => Promise<unknown>): Promise<void> {
-    this.#isClosed = true;
+    this.#isClosing = true;
     await revoke();
-    this.#http.destroy();
-    this.#https.destroy();
+    for (const endpoint of this.endpoints) endpoint.disconnect();
+    for (const outgoing of this.#outgoing) outgoing.destroy(new Error(CLOSED));
+    this.#closed.abort(new Closed(CLOSED));
   }
 
-  /** Repeats a request until the time-out. */
-  async call<T>(request: Request): Promise<T> {
-    const attempts = new Attempts(this.nodes, this.timeoutMs);
-    if (this.#running < PARALLEL_CALLS) this.#running++;
-    else await this.#turn(attempts.lastStart - performance.now(), request.signal);
-    try {
-      return await this.repeat<T>(attempts, request);
-    } finally {
-      const [next] = this.#waiting;
-      if (next) next();
-      else this.#running--;
-    }
+  /** Returns the route to the preferred endpoint. */
+  route(): Route {
+    return this.endpoints[0]!.route(this.#settings.certificates?.current());
   }
 
-  /** Like `call`, but ahead of waiting calls, and with the given limits. */
+  /** Repeats a request until the time-out. In a burst of calls, it waits for its turn. */
+  call<T>(request: Request, attempts = new Attempts(this, this.timeoutMs)): Promise<T> {
+    const waitMs = attempts.lastStart - performance.now();
+    return this.#calls.run(waitMs, request.signal, () => this.repeat(attempts, request));
+  }
+
+  /** Like `call`, for renewals and revocations. They have a limit of their own, so that no call delays them. */
+  upkeep<T>(request: Request, attempts: Attempts): Promise<T> {
+    const waitMs = attempts.lastStart - performance.now();
+    return this.#upkeep.run(waitMs, request.signal, () => this.repeat(attempts, request));
+  }
+
+  /** Like `call`, without waiting for a turn. */
   async repeat<T>(attempts: Attempts, request: Request): Promise<T> {
     let isUncertain = false;
     try {
       for (;;) {
-        const { node, limitMs } = attempts.begin();
+        const { route, limitMs } = attempts.begin();
         try {
-          return documentOf(await buffer(this.send(node, request, limitMs))) as T;
-        } catch (failure) {
-          if (!(failure instanceof Failure)) throw failure;
-          isUncertain ||= failure.traits.isUncertain === true;
-          request.signal?.throwIfAborted();
-          await attempts.failed(node, failure, request.signal);
+          const document = documentOf(await buffer(this.send(route, request, limitMs)));
+          attempts.succeeded(request);
+          return document as T;
+        } catch (error) {
+          isUncertain ||= error instanceof Failure && error.traits.isUncertain === true;
+          await attempts.failed(route, error, request);
         }
       }
     } catch (cause) {
@@ -100,26 +116,23 @@ export class Transport {
    * Makes one attempt, and yields the body of an answer with the status 200. `limitMs` applies to the whole attempt,
    * or to each piece of a stream.
    */
-  async *send(node: string, request: Request, limitMs: number, isStream = false): AsyncGenerator<Buffer> {
-    const { method, path, query = {}, body, idempotencyKey, isKeyNamed, lastEventId, signal } = request;
+  async *send(route: Route, request: Request, limitMs: number, isStream = false): AsyncGenerator<Buffer> {
+    const { method, path, query = {}, body, signal } = request;
     signal?.throwIfAborted();
-    if (this.#isClosed && method !== 'DELETE') throw new RaftkvError('the client is closed');
-    const keySeconds = Math.min(Math.floor(this.timeoutMs / 1000) + LATE_ATTEMPT_SECONDS, MAX_KEY_SECONDS);
-    const headers = {
-      ...(body && { 'Content-Type': 'application/json' }),
-      ...(idempotencyKey && { 'Idempotency-Key': idempotencyKey }),
-      ...(idempotencyKey && !isKeyNamed && { 'Idempotency-TTL': String(keySeconds) }),
-      ...(lastEventId && { 'Last-Event-ID': lastEventId }),
-      ...(this.#login && { Authorization: this.#login() }),
-    };
-    const [text, isTls] = [body && stringify(body), node.startsWith('https:')];
-    const options = { method, headers, agent: isTls ? this.#https : this.#http };
-    const outgoing = (isTls ? https : http).request(`${node}${path}?${encode(query)}`, options);
+    if (this.#isClosing && method !== 'DELETE') throw new Closed(CLOSED);
+    const { url, isTls } = route.endpoint;
+    const text = body && stringify(body);
+    const options = { method, headers: this.#headers(request), agent: route.agent };
+    const outgoing = (isTls ? https : http).request(`${url}${path}?${encode(query)}`, options);
+    this.#outgoing.add(outgoing);
     let [isSent, isSilence] = [false, false];
     outgoing.on('error', () => undefined);
     outgoing.once('socket', socket => {
-      if (socket.connecting) socket.once(isTls ? 'secureConnect' : 'connect', () => (isSent = true));
-      else isSent = true;
+      route.address = socket.remoteAddress;
+      if (!socket.connecting) return void (isSent = true);
+      socket.once('lookup', (_, address) => (route.address = address));
+      socket.once('connect', () => (route.address = socket.remoteAddress));
+      socket.once(isTls ? 'secureConnect' : 'connect', () => (isSent = true));
     });
     const abort = () => outgoing.destroy(new Error('aborted'));
     const arm = () => setTimeout(() => ((isSilence = true), abort()), limitMs);
@@ -127,7 +140,7 @@ export class Transport {
     signal?.addEventListener('abort', abort);
     try {
       const [response] = (await once(outgoing.end(text), 'response')) as [http.IncomingMessage];
-      if (response.statusCode !== 200) throw errorOf(node, response.statusCode ?? 0, await buffer(response));
+      if (response.statusCode !== 200) throw errorOf(url, response.statusCode ?? 0, await buffer(response));
       for await (const chunk of response) {
         // The time that the reader takes is no silence of the node.
         if (isStream) clearTimeout(timer);
@@ -136,35 +149,33 @@ export class Transport {
       }
     } catch (error) {
       if (error instanceof Failure || error instanceof Refused) throw error;
+      const cure = refusalOfCertificate(error);
+      if (cure) throw new Failure(cure, { isDistrust: true });
       const isDistrust = !isSent && Boolean((outgoing.socket as TLSSocket | null)?.authorizationError);
       let cause = `${isSent ? 'the connection has ended' : 'no connection'}: ${messageOf(error)}`;
       if (isSilence) cause = isSent ? 'no answer in time' : 'no connection in time';
       if (isDistrust)
         cause = `the certificate is not trusted: ${messageOf(error)}; check tlsCa (KVCTL_TLS_CA) and the host name`;
-      throw new Failure(cause, { isUncertain: isSent, isSilence, isDistrust });
+      // A node applies no part of a request. One that refuses a certificate can reset a large upload before its alert.
+      const isWhole = isSent && (error as NodeJS.ErrnoException).syscall !== 'write';
+      throw new Failure(cause, { isUncertain: isWhole, isSilence, isDistrust });
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener('abort', abort);
+      this.#outgoing.delete(outgoing);
     }
   }
 
-  /** Waits until a call that ends hands over its place. */
-  #turn(limitMs: number, signal: AbortSignal | undefined): Promise<void> {
-    signal?.throwIfAborted();
-    return new Promise((resolve, reject) => {
-      const end = (error?: Error) => {
-        this.#waiting.delete(end);
-        clearTimeout(timer);
-        signal?.removeEventListener('abort', abort);
-        if (error === undefined) resolve();
-        else reject(error);
-      };
-      const abort = () => end(signal?.reason as Error);
-      const late = `the call has waited for ${PARALLEL_CALLS} earlier calls until its time-out`;
-      const timer = setTimeout(() => end(new Unavailable(late)), limitMs);
-      signal?.addEventListener('abort', abort);
-      this.#waiting.add(end);
-    });
+  #headers({ body, idempotencyKey, isKeyNamed, lastEventId }: Request): http.OutgoingHttpHeaders {
+    const keySeconds = Math.min(Math.floor(this.timeoutMs / 1000) + LATE_ATTEMPT_SECONDS, MAX_KEY_SECONDS);
+    const { login } = this.#settings;
+    return {
+      ...(body && { 'Content-Type': 'application/json' }),
+      ...(idempotencyKey && { 'Idempotency-Key': idempotencyKey }),
+      ...(idempotencyKey && !isKeyNamed && { 'Idempotency-TTL': String(keySeconds) }),
+      ...(lastEventId && { 'Last-Event-ID': lastEventId }),
+      ...(login && { Authorization: login.field() }),
+    };
   }
 }
 

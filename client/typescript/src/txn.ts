@@ -1,8 +1,9 @@
 // The conditions, operations and results of transactions.
 
+import { checkOptions } from './arguments.js';
 import type { BranchJson } from './documents.js';
-import { bounds, keyBytes, toBytes, toJson, type Data, type Keys } from './keys.js';
-import { KeyValue } from './records.js';
+import { bounds, boundsOfDelete, keyBytes, toBytes, toJson, type Data, type Keys } from './keys.js';
+import { KeyValue, serializable } from './records.js';
 
 export type Relation = '=' | '!=' | '<' | '>';
 
@@ -13,6 +14,8 @@ export interface Lifetime {
   lease?: string;
   keepLifetime?: boolean;
 }
+
+export const LIFETIME = ['ttlMs', 'lease', 'keepLifetime'];
 
 /** A condition of a transaction. */
 export class Check {
@@ -67,7 +70,9 @@ export class Op {
   }
 
   /** Sets a key. */
-  static put(key: Data, value: Data, { ttlMs, lease, keepLifetime }: Lifetime = {}): Op {
+  static put(key: Data, value: Data, options: Lifetime = {}): Op {
+    checkOptions('Op.put', options, LIFETIME);
+    const { ttlMs, lease, keepLifetime } = options;
     const lifetime = {
       ttl_seconds: ttlMs === undefined ? undefined : ttlMs / 1000,
       lease,
@@ -76,9 +81,14 @@ export class Op {
     return new Op({ put: { ...toJson({ key: keyBytes(key), value: toBytes(value) }), ...lifetime } });
   }
 
+  /** Sets a key to the JSON of a value. */
+  static putJson(key: Data, value: unknown, options: Lifetime = {}): Op {
+    return Op.put(key, jsonText(value), options);
+  }
+
   /** Deletes a key or a range. */
   static delete(keys: Keys): Op {
-    return new Op({ delete: toJson(bounds(keys)) });
+    return new Op({ delete: toJson(boundsOfDelete(keys)) });
   }
 
   /** Adds to the decimal number in a key. A missing key counts as 0. */
@@ -87,8 +97,9 @@ export class Op {
   }
 
   /** Reads a key or a range, with the changes of earlier operations. */
-  static get(keys: Keys, { limit }: { limit?: number } = {}): Op {
-    return new Op({ get: { ...toJson(bounds(keys)), limit } });
+  static get(keys: Keys, options: { limit?: number } = {}): Op {
+    checkOptions('Op.get', options, ['limit']);
+    return new Op({ get: { ...toJson(bounds(keys)), limit: options.limit } });
   }
 
   /** @internal */
@@ -117,9 +128,17 @@ export interface TxnResult {
 }
 
 export function resultsOf(branch: BranchJson): OpResult[] {
-  return branch.results.map(result => ({
-    records: result.get?.kvs.map(kv => new KeyValue(kv)) ?? [],
-    count: result.get?.count ?? result.delete?.deleted ?? 0,
-    value: BigInt(result.increment?.value ?? 0),
-  }));
+  return branch.results.map(result =>
+    serializable({
+      records: result.get?.kvs.map(kv => new KeyValue(kv)) ?? [],
+      count: result.get?.count ?? result.delete?.deleted ?? 0,
+      value: BigInt(result.increment?.value ?? 0),
+    }),
+  );
+}
+
+export function jsonText(value: unknown): string {
+  const text = JSON.stringify(value) as string | undefined;
+  if (text === undefined) throw new TypeError(`JSON has no form for a value of the type ${typeof value}`);
+  return text;
 }

@@ -3,7 +3,7 @@
 import { Attempts, Failure, failureOf } from './attempts.js';
 import { isError, parse, type RecordJson } from './documents.js';
 import { AccessDenied } from './errors.js';
-import { keyOf, KeyValue, type Batch, type WatchEvent } from './records.js';
+import { keyOf, KeyValue, serializable, type Batch, type WatchEvent } from './records.js';
 import type { Query, Request, Transport } from './transport.js';
 
 const PROGRESS_MS = 1000;
@@ -17,24 +17,25 @@ export async function* batches(
   signal: AbortSignal,
 ): AsyncGenerator<Batch, never> {
   const request: Request = { method: 'GET', path: '/v1/watch', query: { ...query, progress_ms: PROGRESS_MS }, signal };
-  let attempts = new Attempts(transport.nodes, timeoutMs);
+  let attempts = new Attempts(transport, timeoutMs);
   for (;;) {
-    const { node } = attempts.begin();
+    const { route } = attempts.begin();
     const silenceMs = Math.min(SILENCE_MS, Math.max(timeoutMs / 2, 2 * PROGRESS_MS));
     let count = 0;
     try {
-      for await (const [id, batch] of read(transport.send(node, request, silenceMs, true))) {
+      for await (const [id, batch] of read(transport.send(route, request, silenceMs, true))) {
         request.lastEventId = id;
         // A node that fails right after its first batch must not reset the pauses.
-        if (++count === 2 || timeoutMs < Infinity) attempts = new Attempts(transport.nodes, (timeoutMs = Infinity));
+        if (++count === 2 || timeoutMs < Infinity) {
+          attempts.succeeded(request);
+          attempts = new Attempts(transport, (timeoutMs = Infinity));
+        }
         yield batch;
         signal.throwIfAborted();
       }
       throw new Failure('the node has ended the watch');
-    } catch (failure) {
-      signal.throwIfAborted();
-      if (!(failure instanceof Failure)) throw failure;
-      await attempts.failed(node, failure, signal);
+    } catch (error) {
+      await attempts.failed(route, error, request);
     }
   }
 }
@@ -61,23 +62,26 @@ async function* read(chunks: AsyncIterable<Buffer>): AsyncGenerator<[string, Bat
         events.push({ key: keyOf(json), record: name === 'put' ? new KeyValue(json) : undefined });
       }
       if (id !== undefined) {
-        yield [id, { revision: BigInt(id.slice(id.indexOf('.') + 1)), events, isSnapshot: name === 'snapshot_end' }];
+        const revision = BigInt(id.slice(id.indexOf('.') + 1));
+        yield [id, serializable({ revision, events, isSnapshot: name === 'snapshot_end' })];
         events = [];
       }
     }
   }
 }
 
-/** The end of a watch or mirror: by the signal of its caller, or by `close`. */
+/** The end of a watch or mirror: by one of the outer signals, or by `close`. */
 export class Ending extends AbortController {
   isClosed = false;
 
-  constructor(outer: AbortSignal | undefined) {
+  constructor(...outer: (AbortSignal | undefined)[]) {
     super();
-    outer?.throwIfAborted();
-    const abort = () => this.abort(outer?.reason);
-    outer?.addEventListener('abort', abort);
-    this.signal.addEventListener('abort', () => outer?.removeEventListener('abort', abort));
+    for (const signal of outer) signal?.throwIfAborted();
+    for (const signal of outer) {
+      const abort = () => this.abort(signal?.reason);
+      signal?.addEventListener('abort', abort);
+      this.signal.addEventListener('abort', () => signal?.removeEventListener('abort', abort));
+    }
   }
 
   close(): void {
@@ -98,7 +102,7 @@ export class Watch implements AsyncIterable<Batch>, Disposable {
 
   /** @internal */
   static async open(transport: Transport, query: Query, signal: AbortSignal | undefined): Promise<Watch> {
-    const ending = new Ending(signal);
+    const ending = new Ending(signal, transport.closed);
     const stream = batches(transport, query, transport.timeoutMs, ending.signal);
     try {
       return new Watch(ending, (await stream.next()).value, stream);

@@ -5,7 +5,8 @@ import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { inspect } from 'node:util';
 import { Check, Client, Op, RaftkvError } from 'raftkv';
-import type { Batch, KeyValue, Leader, Lease, Lock, View } from 'raftkv';
+import type { Batch, KeyValue, Leader, Lease, Lock, Mirror, View } from 'raftkv';
+import { startNode } from 'raftkv/testing';
 
 type Data = string | number[];
 
@@ -37,6 +38,7 @@ interface Command {
 }
 
 const handles = new Map<number, unknown>();
+const mirrors = new Map<number, Mirror>();
 const aborts = new Map<number, AbortController>();
 
 const data = (value: Data = '') => (typeof value === 'string' ? value : Uint8Array.from(value));
@@ -71,6 +73,11 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       };
       return keep(new Client({ endpoints, timeoutMs, token, user, password, ...files }));
     }
+    case 'start_node': {
+      const node = await startNode();
+      keep(node);
+      return node.url;
+    }
     case 'close':
       return client.close();
     case 'abort':
@@ -80,11 +87,11 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       return record && [shown(record.value), String(record.modRevision)];
     }
     case 'list':
-      return pairs((await client.list(prefix, { limit, reverse, revision })).records);
+      return pairs((await client.list({ prefix }, { limit, reverse, revision })).records);
     case 'scan':
-      return pairs(await collect(client.scan(prefix)));
+      return pairs(await collect(client.scan({ prefix })));
     case 'count':
-      return client.count(prefix);
+      return client.count({ prefix });
     case 'history':
       return (await collect(client.history(key))).map(change => change.record?.text);
     case 'set':
@@ -104,8 +111,15 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
     }
     case 'batch':
       return (await advance<Batch>()).events.map(event => [event.key, event.record?.text]);
-    case 'mirror':
-      return keep((await client.mirror(prefix))[Symbol.asyncIterator]());
+    case 'mirror': {
+      const mirror = await client.mirror({ prefix });
+      mirrors.set(id, mirror);
+      return keep(mirror[Symbol.asyncIterator]());
+    }
+    case 'mirrored':
+      return mirrors.get(on)?.get(key)?.text;
+    case 'age':
+      return (mirrors.get(on)?.ageMs ?? NaN) / 1000;
     case 'view':
       return Object.fromEntries([...(await advance<View>()).records].map(([key, record]) => [key, record.text]));
     case 'lease': {
@@ -125,7 +139,7 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
     case 'lost':
       return void (holder.signal.aborted || (await once(holder.signal, 'abort')));
     case 'release':
-      return holder[Symbol.asyncDispose]();
+      return mirrors.has(on) ? mirrors.get(on)?.close() : holder[Symbol.asyncDispose]();
     case 'leader':
       return (await client.leader(key))?.value;
     case 'observe':
