@@ -131,7 +131,8 @@ impl ClientBuilder {
     }
 
     /// Like [`ClientBuilder::token`], with the token in a file. The file is read again for each new
-    /// connection, so the token can be replaced while the program runs.
+    /// connection, so the token can be replaced while the program runs. If the old token ends before the new
+    /// one is there, requests fail, but watches, mirrors and waits for locks that have begun keep trying.
     pub fn token_file(mut self, path: impl Into<PathBuf>) -> ClientBuilder {
         self.token = Some(TokenSetting::File(path.into()));
         self

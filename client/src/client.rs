@@ -15,6 +15,7 @@ use crate::backoff::Backoff;
 use crate::backup::Backup;
 use crate::builder::{ClientBuilder, LONGEST_TIMEOUT, Writes};
 use crate::call::{Delivery, Undelivered};
+use crate::coordination::Waiters;
 use crate::delete_range::DeleteRange;
 use crate::endpoint::{Dialling, Endpoint, LaneSender};
 use crate::endpoints::{Endpoints, Preference};
@@ -59,6 +60,7 @@ struct Shared {
     silence: Silence,
     /// Sessions that number the writes; `None` if writes are not numbered.
     sessions: Option<PerRuntime<Arc<Sessions>>>,
+    waiters: Waiters,
 }
 
 /// Nodes that may answer a request.
@@ -151,6 +153,7 @@ impl Client {
                 attempts,
                 silence,
                 sessions: (writes == Writes::ExactlyOnce).then(PerRuntime::new),
+                waiters: Waiters::default(),
             }),
             timeout,
         }
@@ -164,6 +167,10 @@ impl Client {
             shared: Arc::clone(&self.shared),
             timeout: timeout.min(LONGEST_TIMEOUT),
         }
+    }
+
+    pub(crate) fn waiters(&self) -> &Waiters {
+        &self.shared.waiters
     }
 
     /// Reads a key, and returns `None` if it does not exist. The read is linearizable unless another

@@ -165,7 +165,7 @@ impl Lane {
         let connecting = async {
             match &credentials {
                 None => Ok(open(None).await?),
-                Some(Credentials::Token(source)) => Ok(open(Some(source.current())).await?),
+                Some(Credentials::Token(source)) => Ok(source.connect(open).await?),
                 Some(Credentials::Password(login)) => login.connect(open).await,
             }
         };

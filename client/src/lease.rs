@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
+use crate::moment::Moment;
 use crate::request::write;
 
 /// Number of renewals per time to live: two of them can fail before the lease is lost.
@@ -147,9 +148,9 @@ impl Client {
     pub async fn hold_lease(&self, ttl: Duration) -> Result<KeepAlive, Error> {
         let give_up_at = Instant::now() + self.time_out();
         loop {
-            let begun = Instant::now();
+            let begun = Moment::now();
             match self.grant_lease(ttl).await {
-                Ok(lease) => return Ok(self.keep_alive(lease, begun.into_std())),
+                Ok(lease) => return Ok(self.keep_alive_since(lease, begun)),
                 Err(error) if error.applied() == Applied::Unknown && Instant::now() < give_up_at => {
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
@@ -170,8 +171,14 @@ impl Client {
     /// from then on, and granting it may take seconds. With a later time,
     /// [`KeepAlive::is_held`] would stay true for too long.
     pub fn keep_alive(&self, lease: Lease, begun: std::time::Instant) -> KeepAlive {
-        let until = Instant::from_std(begun) + lease.ttl;
-        let (sender, state) = watch::channel(Held::Until(until));
+        self.keep_alive_since(lease, Moment::at(begun))
+    }
+
+    fn keep_alive_since(&self, lease: Lease, since: Moment) -> KeepAlive {
+        let (sender, state) = watch::channel(Held::For {
+            ttl: lease.ttl,
+            since,
+        });
         let task = tokio::spawn(renew(self.clone(), lease, sender));
         KeepAlive {
             client: self.clone(),
@@ -185,10 +192,16 @@ impl Client {
 /// State of a lease, as far as the client knows.
 #[derive(Clone, Copy, Debug)]
 enum Held {
-    /// The lease exists at least until this time.
-    Until(Instant),
+    /// The lease exists for at least its time to live since this moment.
+    For { ttl: Duration, since: Moment },
     /// The lease no longer exists.
     Ended,
+}
+
+impl Held {
+    fn is_certain(self) -> bool {
+        matches!(self, Held::For { ttl, since } if since.age() < ttl)
+    }
 }
 
 /// Handle that keeps a lease alive; see [`Client::hold_lease`]. Dropping it stops the renewals
@@ -231,10 +244,10 @@ impl KeepAlive {
     /// Reports whether the lease is known to exist at this moment. Its time is measured by this
     /// machine's clock, from the time at which the last renewal was requested. The result is therefore
     /// false before the lease expires in the cluster, unless this clock runs slower than the cluster's
-    /// by more than the round-trip time.
+    /// by more than the round-trip time. The time during which the machine was suspended counts too.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        matches!(*self.state.borrow(), Held::Until(until) if Instant::now() < until)
+        self.state.borrow().is_certain()
     }
 
     /// Waits until the lease is no longer known to exist, because it has ended
@@ -250,18 +263,18 @@ impl KeepAlive {
         let mut state = self.state.clone();
         loop {
             let held = *state.borrow_and_update();
-            let Held::Until(until) = held else { return };
-            let at = until.checked_sub(margin).unwrap_or(until);
+            let Held::For { ttl, since } = held else { return };
+            let age = ttl.saturating_sub(margin);
             tokio::select! {
                 // A renewal that arrives at the same moment counts.
                 biased;
                 changed = state.changed() => {
                     if changed.is_err() {
-                        tokio::time::sleep_until(at).await;
+                        since.reach(age).await;
                         return;
                     }
                 }
-                () = tokio::time::sleep_until(at) => return,
+                () = since.reach(age) => return,
             }
         }
     }
@@ -290,22 +303,31 @@ async fn renew(client: Client, lease: Lease, state: watch::Sender<Held>) {
     // The first attempt of a renewal gets three fifths of this time, so a silent node is avoided after one
     // pause. A renewal that is cancelled from outside would not count as a failure of its node.
     let client = client.with_timeout(client.time_out().min(pause * 5 / 3));
-    let mut next = Instant::now() + pause;
+    let (mut since, mut wait) = (Moment::now(), pause);
+    let mut is_overdue = false;
     loop {
-        tokio::time::sleep_until(next).await;
-        let asked = Instant::now();
-        next = match client.renew_lease(lease.id).await {
+        since.reach(wait).await;
+        let asked = Moment::now();
+        (since, wait) = match client.renew_lease(lease.id).await {
             Ok(Some(ttl)) => {
-                state.send_replace(Held::Until(asked + ttl));
-                asked + pause
+                state.send_replace(Held::For { ttl, since: asked });
+                is_overdue = false;
+                (asked, pause)
             }
             Ok(None) => {
                 state.send_replace(Held::Ended);
+                tracing::warn!(lease = %lease.id, "the lease is lost: it has expired or was revoked");
                 return;
             }
             // The renewal may have been applied or not. It is repeated while there is time; after that the
             // holder knows that the lease may be lost.
-            Err(_) => Instant::now() + RETRY_PAUSE.min(pause),
+            Err(error) => {
+                if !is_overdue && !state.borrow().is_certain() {
+                    is_overdue = true;
+                    tracing::warn!(lease = %lease.id, %error, "the lease may be lost: no renewal has succeeded in time");
+                }
+                (Moment::now(), RETRY_PAUSE.min(pause))
+            }
         };
     }
 }

@@ -69,7 +69,12 @@
 //! # Watches
 //! [`Client::watch`] returns a stream of the changes of some keys. The server sends at most
 //! [`WatchBuilder::buffer_bytes`] more than the program has consumed. Once a watch has started, it is resumed
-//! after every failure, at one node after the other, without a time limit.
+//! after every failure, at one node after the other, without a time limit. It also outlasts the time between
+//! the end of a token or certificate and the arrival of the next one in its file.
+//!
+//! # Logs and tests
+//! Background work has no caller to return an error to, so it reports through `tracing`: a lease that is lost,
+//! a mirror that is refused, and a token file whose token is refused. The module `testing` starts a real node.
 
 #[cfg(test)]
 extern crate self as raftkv_client;
@@ -103,6 +108,7 @@ mod lease;
 mod login;
 mod members;
 mod mirror;
+mod moment;
 #[doc(hidden)]
 pub mod numbering;
 mod per_runtime;
@@ -116,6 +122,8 @@ mod session;
 mod set;
 mod silence;
 mod target;
+#[cfg(unix)]
+pub mod testing;
 mod text_input;
 mod token;
 mod top;

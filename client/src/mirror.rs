@@ -4,7 +4,7 @@ mod follower;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftkv_protocol::{KeySpan, Record, Revision};
@@ -61,7 +61,19 @@ impl Client {
 }
 
 impl Mirror {
-    /// Returns the current state, without a request.
+    /// Returns the current state, without a request. While no node can be reached, that is the last known
+    /// state, and [`Mirror::age`] grows.
+    ///
+    /// # Errors
+    /// While the cluster refuses the mirror, for example because the client has lost its permission. The mirror
+    /// keeps trying, and recovers when the permission is back. [`Error::Closed`] if its runtime has ended.
+    pub fn current(&self) -> Result<MirrorView, Error> {
+        self.state.has_changed().map_err(|_| Error::Closed)?;
+        Ok(self.state.borrow().checked()?.view)
+    }
+
+    /// Returns the last state, even if the mirror is refused or has stopped.
+    #[deprecated(note = "use `current`, which fails if the mirror no longer follows the cluster")]
     #[must_use]
     pub fn view(&self) -> MirrorView {
         self.state.borrow().view.clone()
@@ -71,7 +83,7 @@ impl Mirror {
     /// current state. A slow caller skips states. Dropping the future loses nothing.
     ///
     /// # Errors
-    /// If the mirror has stopped, for example because the client has lost its permission.
+    /// The same as [`Mirror::current`].
     pub async fn changed(&mut self) -> Result<MirrorView, Error> {
         let state = self.wait_for(|state| state.updates > self.seen_updates).await?;
         self.seen_updates = state.updates;
@@ -82,7 +94,7 @@ impl Mirror {
     /// seconds if the revision changed no key of the mirror. The wait has no time-out.
     ///
     /// # Errors
-    /// The same as [`Mirror::changed`].
+    /// The same as [`Mirror::current`].
     pub async fn reached(&self, revision: Revision) -> Result<MirrorView, Error> {
         Ok(self.wait_for(|state| state.view.revision >= revision).await?.view)
     }
@@ -91,14 +103,19 @@ impl Mirror {
     /// every three seconds.
     #[must_use]
     pub fn last_contact(&self) -> Instant {
-        self.state.borrow().last_contact
+        self.state.borrow().last_contact.instant()
+    }
+
+    /// Returns the time since [`Mirror::last_contact`], including any time during which the machine was suspended.
+    #[must_use]
+    pub fn age(&self) -> Duration {
+        self.state.borrow().last_contact.age()
     }
 
     async fn wait_for(&self, is_wanted: impl Fn(&State) -> bool) -> Result<State, Error> {
-        match self.state.clone().wait_for(is_wanted).await {
-            Ok(state) => Ok(state.clone()),
-            Err(_) => Err(self.state.borrow().failure.clone().unwrap_or(Error::Closed)),
-        }
+        let mut state = self.state.clone();
+        let state = state.wait_for(|state| is_wanted(state) || state.refusal.is_some());
+        state.await.map_err(|_| Error::Closed)?.checked()
     }
 }
 

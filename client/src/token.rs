@@ -3,11 +3,13 @@
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use raftkv_protocol::{ErrorCode, Failure};
+use raftkv_protocol::{ErrorCode, Failure, RejectionCode};
 use raftkv_tls::token::{MAX_TOKEN_BYTES, Token, TokenError};
 
+use crate::connection::ConnectionError;
 use crate::error::Error;
 use crate::text_input::without_mark;
 
@@ -17,6 +19,15 @@ pub(crate) const TOKEN_FILE_VARIABLE: &str = "KVCTL_TOKEN_FILE";
 
 /// Maximum number of bytes that are read from a token file: the longest token with some white space.
 const READ_BYTES: u64 = 4 * MAX_TOKEN_BYTES as u64;
+
+/// Ends the message of a refusal if the token is from a file. A [`Failure`] has no field that could tell such a
+/// refusal from a missing permission.
+const FILE_ADVICE: &str = "; the token file is read again for each new connection";
+
+/// Reports whether a new token in the token file would end this failure. Work that has begun then keeps trying.
+pub(crate) fn awaits_new_token(failure: &Failure) -> bool {
+    failure.code == ErrorCode::PermissionDenied && failure.message.ends_with(FILE_ADVICE)
+}
 
 /// Configured origin of a token.
 #[derive(Clone, Debug)]
@@ -41,6 +52,8 @@ impl TokenSetting {
 pub(crate) struct TokenSource {
     last: Mutex<Token>,
     file: Option<PathBuf>,
+    /// True if a refusal was logged, and no connection has been opened since.
+    is_refused: AtomicBool,
 }
 
 impl TokenSource {
@@ -58,7 +71,29 @@ impl TokenSource {
         Ok(TokenSource {
             last: Mutex::new(token),
             file,
+            is_refused: AtomicBool::new(false),
         })
+    }
+
+    /// Returns the connection that `open` makes with the current token.
+    pub(crate) async fn connect<T, F>(&self, open: impl Fn(Option<Token>) -> F) -> Result<T, ConnectionError>
+    where
+        F: Future<Output = Result<T, ConnectionError>>,
+    {
+        let mut outcome = open(Some(self.current())).await;
+        match (&mut outcome, &self.file) {
+            (Ok(_), _) => self.is_refused.store(false, Ordering::Relaxed),
+            (Err(ConnectionError::Rejected { rejection, .. }), Some(file))
+                if rejection.code == RejectionCode::Authentication =>
+            {
+                if !self.is_refused.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(file = %file.display(), cause = %rejection.message, "the token is refused");
+                }
+                rejection.message.push_str(FILE_ADVICE);
+            }
+            (Err(_), _) => {}
+        }
+        outcome
     }
 
     /// Returns the token for a new connection. While the file is missing or invalid, as during its

@@ -11,7 +11,7 @@ fn pool_size(settings: &MirrorView) -> Result<(i64, i64), ValueError> {
 
 pub(crate) async fn follow(client: &Client) -> Outcome {
     let mut config = client.mirror("config/").await?;
-    let mut settings = config.view();
+    let mut settings = config.current()?;
     loop {
         match pool_size(&settings) {
             Ok((min, max)) => println!("the pool has {min} to {max} connections"),

@@ -30,7 +30,7 @@ async fn stay_registered(client: &Client, service: &str, address: &str) -> Resul
 
 pub(crate) async fn follow(client: &Client, service: &str) -> Outcome {
     let mut instances = client.mirror(format!("service/{service}/")).await?;
-    let mut view = instances.view();
+    let mut view = instances.current()?;
     loop {
         let values = view.records().values().map(|record| &record.value);
         let addresses: Vec<_> = values.map(|value| String::from_utf8_lossy(value)).collect();

@@ -35,7 +35,7 @@ async fn try_job(client: &Client, job: &[u8], record: &Record) -> Outcome {
 
 pub(crate) async fn work(client: &Client) -> Outcome {
     let mut queue = client.mirror("queue/").await?;
-    let mut view = queue.view();
+    let mut view = queue.current()?;
     while !view.records().is_empty() {
         let is_free = |job: &[u8]| !job.ends_with(b"/claim") && view.get(claim_of(job)).is_none();
         let free: Vec<_> = view.records().iter().filter(|(job, _)| is_free(job)).collect();

@@ -20,11 +20,13 @@ mod place;
 mod queue;
 mod semaphore;
 mod token;
+mod waiters;
 
 pub use election::{Election, Leader, Leaders, Leadership};
 pub use lock::{Lock, LockGuard};
 pub use semaphore::{Permit, Semaphore};
 pub use token::FencingToken;
+pub(crate) use waiters::Waiters;
 
 use std::time::Duration;
 

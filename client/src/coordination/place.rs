@@ -12,6 +12,7 @@ use super::token::FencingToken;
 use crate::client::Client;
 use crate::error::{Applied, Error};
 use crate::lease::{KeepAlive, Lease};
+use crate::token::awaits_new_token;
 use crate::txn::{Check, Operation, Transaction};
 
 /// Pause after a failed attempt.
@@ -197,10 +198,10 @@ pub(super) fn may_help(error: &Error) -> bool {
         | Error::TimedOut { .. }
         | Error::OutcomeUnknown { .. }
         | Error::Unanswered(_) => true,
+        Error::Rejected(failure) => awaits_new_token(failure),
         Error::NoEndpoints
         | Error::InvalidEndpoint { .. }
         | Error::Tls(_)
-        | Error::Rejected(_)
         | Error::ConditionFailed { .. }
         | Error::NotHeld { .. }
         | Error::NotAcquired { .. }

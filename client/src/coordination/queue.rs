@@ -10,8 +10,10 @@ use tokio::time::{sleep, timeout};
 use super::DEFAULT_TTL;
 use super::place::{Place, RETRY_PAUSE, may_help};
 use super::token::FencingToken;
+use super::waiters::{Entry, Waiter, entry_of};
 use crate::client::Client;
 use crate::error::Error;
+use crate::txn::{Operation, Transaction};
 use crate::watch::WatchItem;
 
 /// Number of hexadecimal digits after the prefix of a key.
@@ -20,6 +22,12 @@ const ID_DIGITS: usize = 16;
 /// Interval at which a waiting client reads the queue although its watch is silent: the watch may be served
 /// by a node that is cut off, or belong to a history that was forked since.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// Number of keys that a waiting client reads beyond those that it needs, because some may be gone.
+const SPARE_KEYS: usize = 16;
+
+/// With more permits than this, reading the keys one by one would cost more than a listing.
+const MOST_SINGLE_READS: usize = 1000;
 
 /// Queue with the options for joining it.
 #[derive(Clone, Debug)]
@@ -144,7 +152,8 @@ impl Queue {
     /// Joins the queue, and reports whether `place` is among the holders.
     async fn try_in(&self, place: &mut Place) -> Result<bool, Error> {
         place.join(self.value.clone()).await?;
-        let (ahead, _) = self.look(place).await?;
+        let (all, _) = self.list(Shape::KeysOnly).await?;
+        let ahead = ahead_of(place, all)?;
         let holds = ahead.len() < self.permits.get() && place.is_held();
         if holds {
             self.tell_next(place).await?;
@@ -163,8 +172,11 @@ impl Queue {
 
     /// Waits until fewer clients are ahead than there are permits.
     async fn turn(&self, place: &Place) -> Result<(), Error> {
+        let name = (self.prefix.clone(), self.permits);
+        let waiter = self.client.waiters().enter(name, place.token());
+        self.follow_own_tasks(&waiter).await;
         loop {
-            let (ahead, at) = match self.look(place).await {
+            let (ahead, at) = match self.look(place, &waiter).await {
                 Err(error) if may_help(&error) => {
                     sleep(RETRY_PAUSE).await;
                     continue;
@@ -182,12 +194,58 @@ impl Queue {
         }
     }
 
-    /// Returns the keys ahead of `place`, in order, and the revision that was read.
-    async fn look(&self, place: &Place) -> Result<(Vec<KeyValue>, Revision), Error> {
-        let (mut all, at) = self.list(Shape::KeysOnly).await?;
-        let own = all.iter().position(|kv| Entered::of(kv) == place.entered());
-        all.truncate(own.ok_or_else(|| place.not_held())?);
-        Ok((all, at))
+    /// Waits until no other task of this client waits ahead.
+    async fn follow_own_tasks(&self, waiter: &Waiter<'_>) {
+        while let Some(((created, key), mut is_waiting)) = waiter.task_ahead() {
+            if timeout(LOOK_EVERY, is_waiting.changed()).await.is_ok() {
+                continue;
+            }
+            // The other task may belong to a runtime that is suspended. Its key then expires, but it never wakes.
+            if let Ok(record) = self.client.get(key).await
+                && record.is_none_or(|record| record.create_revision != created)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Returns the keys ahead of `place`, in order, and the revision that was read. If there are more of them than
+    /// permits, the most distant ones may be left out.
+    async fn look(&self, place: &Place, waiter: &Waiter<'_>) -> Result<(Vec<KeyValue>, Revision), Error> {
+        let count = self.permits.get().saturating_add(SPARE_KEYS);
+        while count <= MOST_SINGLE_READS
+            && let Some(nearest) = waiter.listed_ahead(count)
+        {
+            let is_all = nearest.len() < count;
+            let entries = nearest.into_iter().rev().chain([waiter.entry().clone()]);
+            let (existing, at) = self.read(entries.collect(), waiter).await?;
+            let ahead = ahead_of(place, existing)?;
+            if is_all || ahead.len() > self.permits.get() {
+                return Ok((ahead, at));
+            }
+        }
+        let (all, at) = self.list(Shape::KeysOnly).await?;
+        waiter.remember(&all);
+        Ok((ahead_of(place, all)?, at))
+    }
+
+    /// Returns those of the entries that still exist, and the revision that was read.
+    async fn read(
+        &self,
+        entries: Vec<Entry>,
+        waiter: &Waiter<'_>,
+    ) -> Result<(Vec<KeyValue>, Revision), Error> {
+        let get = |(_, key): &Entry| Operation::get(key.clone()).shape(Shape::KeysOnly);
+        let gets = Transaction::new().then(entries.iter().map(get));
+        let done = self.client.transact(gets).await?;
+        let mut existing = Vec::new();
+        for (index, entry) in entries.iter().enumerate() {
+            match done.read(index).first().filter(|kv| entry_of(kv) == *entry) {
+                Some(kv) => existing.push(kv.clone()),
+                None => waiter.forget(entry),
+            }
+        }
+        Ok((existing, done.revision))
     }
 
     /// Returns the change to wait for, or `None` if `place` is among the holders.
@@ -260,6 +318,13 @@ impl Queue {
             }
         }
     }
+}
+
+/// Cuts a queue off before `place`. Fails if that is not in it.
+fn ahead_of(place: &Place, mut queue: Vec<KeyValue>) -> Result<Vec<KeyValue>, Error> {
+    let own = queue.iter().position(|kv| Entered::of(kv) == place.entered());
+    queue.truncate(own.ok_or_else(|| place.not_held())?);
+    Ok(queue)
 }
 
 /// Waits for the first event after a revision.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{ErrorCode, KeySpan, KeyValue, Record, WatchEvent};
@@ -13,6 +13,8 @@ use super::MirrorView;
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::Error;
+use crate::moment::Moment;
+use crate::token::awaits_new_token;
 use crate::watch::{Watch, WatchItem};
 
 /// Shortest and longest pause before all keys are read again.
@@ -25,9 +27,15 @@ pub(super) struct State {
     pub(super) view: MirrorView,
     /// Number of updates of the records since the first snapshot.
     pub(super) updates: u64,
-    pub(super) last_contact: Instant,
-    /// Reason why the task has ended.
-    pub(super) failure: Option<Error>,
+    pub(super) last_contact: Moment,
+    /// Reason why the cluster refuses the mirror at present.
+    pub(super) refusal: Option<Error>,
+}
+
+impl State {
+    pub(super) fn checked(&self) -> Result<State, Error> {
+        self.refusal.clone().map_or_else(|| Ok(self.clone()), Err)
+    }
 }
 
 pub(super) struct Follower {
@@ -47,8 +55,8 @@ impl Follower {
         let (state, receiver) = watch::channel(State {
             view,
             updates: 0,
-            last_contact: Instant::now(),
-            failure: None,
+            last_contact: Moment::now(),
+            refusal: None,
         });
         Ok((
             Follower {
@@ -61,22 +69,20 @@ impl Follower {
         ))
     }
 
-    /// Runs until all handles are dropped, or an error is permanent.
+    /// Runs until all handles are dropped.
     pub(super) async fn run(mut self) {
         let state = self.state.clone();
         tokio::select! {
             () = state.closed() => {}
-            error = self.follow() => state.send_modify(|state| state.failure = Some(error)),
+            () = self.follow() => {}
         }
     }
 
-    async fn follow(&mut self) -> Error {
+    async fn follow(&mut self) {
         loop {
-            // A permanent error of the watch recurs in the reload.
-            if self.apply_revision().await.is_err()
-                && let Err(error) = self.reload().await
-            {
-                return error;
+            // A refusal of the watch recurs in the reload.
+            if self.apply_revision().await.is_err() {
+                self.reload().await;
             }
         }
     }
@@ -100,7 +106,7 @@ impl Follower {
         self.state.send_modify(|state| {
             state.updates += u64::from(!events.is_empty());
             state.view.revision = state.view.revision.max(revision);
-            state.last_contact = Instant::now();
+            state.last_contact = Moment::now();
             for event in events {
                 let records = Arc::make_mut(&mut state.view.records);
                 match event {
@@ -112,8 +118,8 @@ impl Follower {
         Ok(())
     }
 
-    /// Replaces the view and the watch. Fails only with a permanent error.
-    async fn reload(&mut self) -> Result<(), Error> {
+    /// Replaces the view and the watch, however long that takes.
+    async fn reload(&mut self) {
         let mut backoff = Backoff::new(RELOAD_FIRST, RELOAD_LONGEST);
         loop {
             sleep(backoff.next(fastrand::u32(..))).await;
@@ -123,11 +129,17 @@ impl Follower {
                     self.state.send_modify(|state| {
                         state.view = view;
                         state.updates += 1;
-                        state.last_contact = Instant::now();
+                        state.last_contact = Moment::now();
+                        state.refusal = None;
                     });
-                    return Ok(());
+                    return;
                 }
-                Err(error) if is_permanent(&error) => return Err(error),
+                Err(error) if is_refusal(&error) => {
+                    if self.state.borrow().refusal.is_none() {
+                        tracing::warn!(%error, "a mirror is refused, and keeps trying");
+                    }
+                    self.state.send_modify(|state| state.refusal = Some(error));
+                }
                 Ok(_) | Err(_) => {}
             }
         }
@@ -174,10 +186,14 @@ fn lags(new: &Watch, old: &Watch) -> bool {
     positions.is_some_and(|(new, old)| new.epoch == old.epoch && new.revision < old.revision)
 }
 
-fn is_permanent(error: &Error) -> bool {
-    matches!(error, Error::Closed | Error::UnexpectedAnswer { .. })
-        || matches!(
+/// Reports whether the error lasts until somebody changes the cluster, so that readers must learn of it.
+fn is_refusal(error: &Error) -> bool {
+    match error {
+        Error::Rejected(failure) if awaits_new_token(failure) => false,
+        Error::Closed | Error::UnexpectedAnswer { .. } => true,
+        _ => matches!(
             error.code(),
             Some(ErrorCode::PermissionDenied | ErrorCode::BadRequest | ErrorCode::TooLarge)
-        )
+        ),
+    }
 }

@@ -23,6 +23,7 @@ use crate::client::{Client, unexpected};
 use crate::endpoint::{Endpoint, LaneSender, NotTaken};
 use crate::endpoints::Preference;
 use crate::error::{Applied, Error};
+use crate::token::awaits_new_token;
 
 /// Shortest and longest pause before another node is asked to continue a watch.
 const RETRY_FIRST: Duration = Duration::from_millis(10);
@@ -245,6 +246,9 @@ impl Watch {
             Err(Undelivered::Abandoned | Undelivered::Closed) => {
                 self.state = State::Opening;
                 return;
+            }
+            Err(Undelivered::Refused(failure)) if self.epoch.is_some() && awaits_new_token(&failure) => {
+                Error::Rejected(failure)
             }
             Err(Undelivered::Refused(failure)) => {
                 self.state = State::Ended(Some(Error::Rejected(failure)));

@@ -11,6 +11,8 @@ mod options;
 mod programs;
 mod ranges;
 mod released;
+mod released_0_6;
 mod runtimes;
+mod services;
 mod stopping;
 mod watches;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::Peekable;
 use futures_util::{FutureExt, StreamExt};
+use raftkv_client::testing::Node;
 use raftkv_client::{
     Applied, Check, Client, Error, ErrorCode, FencingToken, KeepAlive, KeyValue, Leaders, Leadership,
     LockGuard, Mirror, OpResult, Operation, Order, Revision, TlsFiles, Transaction, Watch, WatchEvent,
@@ -24,6 +25,7 @@ enum Handle {
     Lock(LockGuard),
     Leadership(Leadership),
     Leaders(Box<Leaders>),
+    Node(Node),
 }
 
 /// A command takes its handle out while it runs, unless that is a client.
@@ -227,18 +229,23 @@ async fn batch(mut watch: Pin<&mut Peekable<Watch>>) -> Result<Value, Error> {
     Ok(events.iter().map(pair).collect())
 }
 
-async fn advance(handle: &mut Handle, op: &str) -> Result<Value, Error> {
+async fn advance(handle: &mut Handle, op: &str, command: &Value) -> Result<Value, Error> {
     Ok(match (op, handle) {
         ("batch", Handle::Watch(watch)) => batch(watch.as_mut()).await?,
         ("view", Handle::Mirror(mirror, has_begun)) => {
             let view = match std::mem::replace(has_begun, true) {
                 true => mirror.changed().await?,
-                false => mirror.view(),
+                false => mirror.current()?,
             };
             let records = view.records().iter();
             let records = records.map(|(key, record)| (String::from_utf8_lossy(key), shown(&record.value)));
             json!(records.collect::<BTreeMap<_, _>>())
         }
+        ("mirrored", Handle::Mirror(mirror, _)) => {
+            let view = mirror.current()?;
+            json!(view.get(data(&command["key"])).map(|record| shown(&record.value)))
+        }
+        ("age", Handle::Mirror(mirror, _)) => json!(mirror.age().as_secs_f64()),
         ("held", Handle::Lease(lease)) => json!(lease.is_held()),
         ("held", Handle::Lock(lock)) => json!(lock.is_held()),
         ("lost", Handle::Lease(lease)) => json!(lease.lost().await),
@@ -255,6 +262,13 @@ async fn run(handles: &Handles, command: &Value) -> Result<Value, Error> {
     let (id, on) = (&command["id"], &command["on"]);
     match (command["op"].as_str().expect("a command"), handles.take(on)) {
         ("connect", _) => handles.put(id, Handle::Client(connect(command)?)),
+        ("start_node", _) => {
+            let node = Node::start().expect("the node starts");
+            let url = json!(node.url());
+            handles.put(id, Handle::Node(node));
+            return Ok(url);
+        }
+        ("release", Some(Handle::Node(node))) => drop(node),
         ("release", Some(Handle::Lease(lease))) => drop(lease.revoke().await?),
         ("release", Some(Handle::Lock(lock))) => lock.release().await?,
         ("release", Some(Handle::Leadership(leadership))) => leadership.resign().await?,
@@ -268,7 +282,7 @@ async fn run(handles: &Handles, command: &Value) -> Result<Value, Error> {
         }
         (op, handle) => {
             let mut handle = handle.expect("a handle that is not in use");
-            let result = advance(&mut handle, op).await;
+            let result = advance(&mut handle, op, command).await;
             handles.put(on, handle);
             return result;
         }

@@ -110,7 +110,7 @@ impl Checks {
             })?;
         }
         patiently(|| {
-            let view = self.mirror.view();
+            let view = self.mirror.current()?;
             let records = view
                 .records()
                 .iter()

@@ -102,7 +102,7 @@ fn a_mirror_shows_whole_revisions_while_nodes_fail() -> Outcome {
     run(async {
         let client = client(&cluster);
         let mirror = client.mirror("m/").await?;
-        let (first, mut changes) = (mirror.view(), mirror.clone());
+        let (first, mut changes) = (mirror.current()?, mirror.clone());
         for round in 0..3 {
             cluster.node_mut(round).kill9();
             let puts = (0..50).map(|key| Operation::put(format!("m/{key}"), vec![b'x'; 8_000]));
