@@ -21,14 +21,14 @@ enum Handle {
     Watch(Pin<Box<Peekable<Watch>>>),
     /// The flag tells whether the first view was returned.
     Mirror(Mirror, bool),
-    Lease(KeepAlive),
+    Lease(Arc<KeepAlive>),
     Lock(LockGuard),
     Leadership(Leadership),
     Leaders(Box<Leaders>),
     Node(Node),
 }
 
-/// A command takes its handle out while it runs, unless that is a client.
+/// A command takes its handle out while it runs, unless that is a client or a lease.
 #[derive(Clone, Default)]
 struct Handles(Arc<Mutex<HashMap<u64, Handle>>>);
 
@@ -183,7 +183,7 @@ async fn open(client: &Client, op: &str, command: &Value) -> Result<(Value, Opti
         "mirror" => (Value::Null, Handle::Mirror(client.mirror(prefix).await?, false)),
         "lease" => {
             let lease = client.hold_lease(ttl).await?;
-            (json!(lease.id().to_string()), Handle::Lease(lease))
+            (json!(lease.id().to_string()), Handle::Lease(Arc::new(lease)))
         }
         "lock" => {
             let lock = client.lock(key).ttl(ttl);
@@ -269,7 +269,15 @@ async fn run(handles: &Handles, command: &Value) -> Result<Value, Error> {
             return Ok(url);
         }
         ("release", Some(Handle::Node(node))) => drop(node),
-        ("release", Some(Handle::Lease(lease))) => drop(lease.revoke().await?),
+        ("close", Some(Handle::Client(client))) => drop(client),
+        ("release", Some(Handle::Lease(lease))) => {
+            let lease = Arc::into_inner(lease).expect("a lease that is not in use");
+            lease.revoke().await?;
+        }
+        (op, Some(Handle::Lease(lease))) => {
+            handles.put(on, Handle::Lease(Arc::clone(&lease)));
+            return advance(&mut Handle::Lease(lease), op, command).await;
+        }
         ("release", Some(Handle::Lock(lock))) => lock.release().await?,
         ("release", Some(Handle::Leadership(leadership))) => leadership.resign().await?,
         (op, Some(Handle::Client(client))) => {
