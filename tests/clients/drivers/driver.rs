@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::stream::Peekable;
 use futures_util::{FutureExt, StreamExt};
+use raftkv_client::testing::Node;
 use raftkv_client::{
     Applied, Check, Client, Error, ErrorCode, FencingToken, KeepAlive, KeyValue, Leaders, Leadership,
     LockGuard, Mirror, OpResult, Operation, Order, Revision, TlsFiles, Transaction, Watch, WatchEvent,
@@ -20,13 +21,14 @@ enum Handle {
     Watch(Pin<Box<Peekable<Watch>>>),
     /// The flag tells whether the first view was returned.
     Mirror(Mirror, bool),
-    Lease(KeepAlive),
+    Lease(Arc<KeepAlive>),
     Lock(LockGuard),
     Leadership(Leadership),
     Leaders(Box<Leaders>),
+    Node(Node),
 }
 
-/// A command takes its handle out while it runs, unless that is a client.
+/// A command takes its handle out while it runs, unless that is a client or a lease.
 #[derive(Clone, Default)]
 struct Handles(Arc<Mutex<HashMap<u64, Handle>>>);
 
@@ -181,7 +183,7 @@ async fn open(client: &Client, op: &str, command: &Value) -> Result<(Value, Opti
         "mirror" => (Value::Null, Handle::Mirror(client.mirror(prefix).await?, false)),
         "lease" => {
             let lease = client.hold_lease(ttl).await?;
-            (json!(lease.id().to_string()), Handle::Lease(lease))
+            (json!(lease.id().to_string()), Handle::Lease(Arc::new(lease)))
         }
         "lock" => {
             let lock = client.lock(key).ttl(ttl);
@@ -227,18 +229,23 @@ async fn batch(mut watch: Pin<&mut Peekable<Watch>>) -> Result<Value, Error> {
     Ok(events.iter().map(pair).collect())
 }
 
-async fn advance(handle: &mut Handle, op: &str) -> Result<Value, Error> {
+async fn advance(handle: &mut Handle, op: &str, command: &Value) -> Result<Value, Error> {
     Ok(match (op, handle) {
         ("batch", Handle::Watch(watch)) => batch(watch.as_mut()).await?,
         ("view", Handle::Mirror(mirror, has_begun)) => {
             let view = match std::mem::replace(has_begun, true) {
                 true => mirror.changed().await?,
-                false => mirror.view(),
+                false => mirror.current()?,
             };
             let records = view.records().iter();
             let records = records.map(|(key, record)| (String::from_utf8_lossy(key), shown(&record.value)));
             json!(records.collect::<BTreeMap<_, _>>())
         }
+        ("mirrored", Handle::Mirror(mirror, _)) => {
+            let view = mirror.current()?;
+            json!(view.get(data(&command["key"])).map(|record| shown(&record.value)))
+        }
+        ("age", Handle::Mirror(mirror, _)) => json!(mirror.age().as_secs_f64()),
         ("held", Handle::Lease(lease)) => json!(lease.is_held()),
         ("held", Handle::Lock(lock)) => json!(lock.is_held()),
         ("lost", Handle::Lease(lease)) => json!(lease.lost().await),
@@ -255,7 +262,22 @@ async fn run(handles: &Handles, command: &Value) -> Result<Value, Error> {
     let (id, on) = (&command["id"], &command["on"]);
     match (command["op"].as_str().expect("a command"), handles.take(on)) {
         ("connect", _) => handles.put(id, Handle::Client(connect(command)?)),
-        ("release", Some(Handle::Lease(lease))) => drop(lease.revoke().await?),
+        ("start_node", _) => {
+            let node = Node::start().expect("the node starts");
+            let url = json!(node.url());
+            handles.put(id, Handle::Node(node));
+            return Ok(url);
+        }
+        ("release", Some(Handle::Node(node))) => drop(node),
+        ("close", Some(Handle::Client(client))) => drop(client),
+        ("release", Some(Handle::Lease(lease))) => {
+            let lease = Arc::into_inner(lease).expect("a lease that is not in use");
+            lease.revoke().await?;
+        }
+        (op, Some(Handle::Lease(lease))) => {
+            handles.put(on, Handle::Lease(Arc::clone(&lease)));
+            return advance(&mut Handle::Lease(lease), op, command).await;
+        }
         ("release", Some(Handle::Lock(lock))) => lock.release().await?,
         ("release", Some(Handle::Leadership(leadership))) => leadership.resign().await?,
         (op, Some(Handle::Client(client))) => {
@@ -268,7 +290,7 @@ async fn run(handles: &Handles, command: &Value) -> Result<Value, Error> {
         }
         (op, handle) => {
             let mut handle = handle.expect("a handle that is not in use");
-            let result = advance(&mut handle, op).await;
+            let result = advance(&mut handle, op, command).await;
             handles.put(on, handle);
             return result;
         }
