@@ -83,7 +83,7 @@ class Scenario:
     is_host: bool = False
     """It needs the frameworks of hosts/requirements.txt, so only `run --hosts` has it."""
     is_alone: bool = False
-    """It keeps the processors busy, so it runs after the others, whose leases could otherwise expire."""
+    """It runs on its own after the others, because it keeps the processors busy or needs them idle."""
     run: Run = field(init=False)
 
     def __call__(self, run: Run) -> None:

@@ -20,7 +20,8 @@ class BatchReader:
         """Yields the batches that these bytes complete, each with the id from which a watch continues after it."""
         *blocks, self._rest = (self._rest + data).split(b"\n\n")
         for block in blocks:
-            fields = dict(line.partition(": ")[::2] for line in block.decode().split("\n"))
+            lines = (line.partition(": ") for line in block.decode().split("\n"))
+            fields = {name: value for name, _, value in lines}
             if "event" not in fields:
                 continue
             name, document = fields["event"], json.loads(fields["data"])

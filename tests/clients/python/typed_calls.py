@@ -3,7 +3,7 @@
 Both report a comment `ignore` that is not needed, so each line that has one must be rejected.
 """
 
-# pyright: enableTypeIgnoreComments=false, reportUnnecessaryTypeIgnoreComment=error
+# pyright: reportUnnecessaryTypeIgnoreComment=error
 
 from typing import Any, assert_type
 
@@ -35,14 +35,14 @@ def blocking() -> None:
         assert_type(lock.token, Token)
         assert_type(leadership.wait_lost(), bool)
 
-    client.sett("a", "1")  # type: ignore[attr-defined]  # pyright: ignore
-    client.set("a", 1)  # type: ignore[arg-type]  # pyright: ignore
-    client.set("a", "1", ttl_ms=1)  # type: ignore[call-arg]  # pyright: ignore
-    client.get("a", revision="1")  # type: ignore[arg-type]  # pyright: ignore
-    client.delete("a", guard=lock)  # type: ignore[arg-type]  # pyright: ignore
-    client.lock("a", timeout="1")  # type: ignore[arg-type]  # pyright: ignore
-    mirror.get(1)  # type: ignore[arg-type]  # pyright: ignore
-    Client(hosts=["a"])  # type: ignore[call-arg]  # pyright: ignore
+    client.sett("a", "1")  # type: ignore[attr-defined]
+    client.set("a", 1)  # type: ignore[arg-type]
+    client.set("a", "1", ttl_ms=1)  # type: ignore[call-arg]
+    client.get("a", revision="1")  # type: ignore[arg-type]
+    client.delete("a", guard=lock)  # type: ignore[arg-type]
+    client.lock("a", timeout="1")  # type: ignore[arg-type]
+    mirror.get(1)  # type: ignore[arg-type]
+    Client(hosts=["a"])  # type: ignore[call-arg]
 
 
 async def with_asyncio() -> None:
@@ -70,11 +70,11 @@ async def with_asyncio() -> None:
         assert_type(lock.token, Token)
         assert_type(await leadership.wait_lost(), bool)
 
-    await client.sett("a", "1")  # type: ignore[attr-defined]  # pyright: ignore
-    await client.set("a", 1)  # type: ignore[arg-type]  # pyright: ignore
-    await client.set("a", "1", ttl_ms=1)  # type: ignore[call-arg]  # pyright: ignore
-    await client.get("a", revision="1")  # type: ignore[arg-type]  # pyright: ignore
-    await client.delete("a", guard=lock)  # type: ignore[arg-type]  # pyright: ignore
-    client.lock("a", timeout="1")  # type: ignore[arg-type]  # pyright: ignore
-    mirror.get(1)  # type: ignore[arg-type]  # pyright: ignore
-    AsyncClient(hosts=["a"])  # type: ignore[call-arg]  # pyright: ignore
+    await client.sett("a", "1")  # type: ignore[attr-defined]
+    await client.set("a", 1)  # type: ignore[arg-type]
+    await client.set("a", "1", ttl_ms=1)  # type: ignore[call-arg]
+    await client.get("a", revision="1")  # type: ignore[arg-type]
+    await client.delete("a", guard=lock)  # type: ignore[arg-type]
+    client.lock("a", timeout="1")  # type: ignore[arg-type]
+    mirror.get(1)  # type: ignore[arg-type]
+    AsyncClient(hosts=["a"])  # type: ignore[call-arg]

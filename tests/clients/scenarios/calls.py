@@ -96,7 +96,7 @@ async def the_past_can_be_read(t: Trial) -> None:
     assert await client.history(key=t.key("a")) == ["3", None, "1"]
 
 
-@Scenario(OVER_HTTP, tries=3)
+@Scenario(OVER_HTTP, tries=3, is_alone=True)
 async def a_burst_of_calls_shares_64_connections(t: Trial) -> None:
     client = await t.connect(endpoints=t.proxy.urls[:1])
     t.proxy.stall()
@@ -108,7 +108,7 @@ async def a_burst_of_calls_shares_64_connections(t: Trial) -> None:
     assert len(t.proxy.connections) - (t.proxy.count("GET /v1/kv") - 80) <= 64
 
 
-@Scenario(("asyncio", "typescript"), tries=5)
+@Scenario(("asyncio", "typescript"), tries=5, is_alone=True)
 async def a_write_that_has_waited_too_long_is_not_sent(t: Trial) -> None:
     client = await t.connect(endpoints=t.proxy.urls[:1], timeout=3)
     t.proxy.stall()
