@@ -3,6 +3,7 @@
 import { once } from 'node:events';
 
 import { Attempts } from './attempts.js';
+import { sleep } from './clock.js';
 import type { BranchJson, PageJson, RecordJson } from './documents.js';
 import { messageOf, NotAcquired } from './errors.js';
 import { bounds, toJson } from './keys.js';
@@ -15,6 +16,8 @@ import { Ending } from './watch.js';
 const DELETED = 'the key of its lock was deleted';
 /** This many of the keys before a waiter are read in one request. */
 const KEYS_AT_ONCE = 16;
+/** A watch costs a connection, which a lock that is held only for a moment can do without. */
+const UNWATCHED_MS = 100;
 
 type Ask = <T>(request: Request) => Promise<T>;
 
@@ -45,7 +48,8 @@ export class Queues {
     await this.#wait(prefix, lock, timeoutMs);
     // After a pause of this program, the answer can be older than the end of the lease.
     if (!lease.held) lease.signal.throwIfAborted();
-    this.#deletion(token, lease.signal).then(
+    const deletion = sleep(UNWATCHED_MS, lease.signal).then(() => this.#deletion(token, lease.signal));
+    deletion.then(
       () => lease.lose(DELETED),
       (error: unknown) => lease.lose(messageOf(error)),
     );
