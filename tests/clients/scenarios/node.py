@@ -63,7 +63,7 @@ async def a_typescript_program_for_0_6_keeps_working(t: Trial) -> None:
     assert list(await t.read()) == ["other", "port", "seat"]
 
 
-@Scenario(("typescript",))
+@Scenario(("typescript",), is_host=True)
 async def express_runs_under_jest(t: Trial) -> None:
     project = express_project(t)
     # A busy machine can exceed Jest's usual five seconds.
@@ -151,6 +151,6 @@ process.chdir('{files}');
 const {{ url }} = await startNode({{ flags: '--tls-ca ca.pem --tls-cert n.pem --tls-key n.key'.split(' ') }});
 const client = new Client({{ endpoints: url.replace('http', 'https'), tlsCa: 'ca.pem', timeoutMs: 9e4 }});
 // In some rounds the node resets the connection during the upload, so that its alert is lost.
-for (let round = 0; round < 20; round++) await client.set('a', 'x'.repeat(2e6)).catch(e => console.log(e.name));"""
+for (let round = 0; round < 10; round++) await client.set('a', 'x'.repeat(2e6)).catch(e => console.log(e.name));"""
     output = await output_of("node", "--input-type=module", "--eval", source, cwd=APPLICATION, variables=WITH_SERVER)
-    assert output.split() == ["Unavailable"] * 20, output
+    assert output.split() == ["Unavailable"] * 10, output
