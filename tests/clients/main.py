@@ -16,7 +16,6 @@ from proxy import Proxy
 from remote import COMMANDS, HERE, Driver
 from trial import SCENARIOS, Scenario, Trial
 
-TRIAL_SECONDS = 180
 # More would overload a busy machine: attempts would time out, and their retries would add to the load.
 PARALLEL_SCENARIOS = 8
 # Each host starts several interpreters.
@@ -35,7 +34,7 @@ async def run(scenario: Scenario, language: str, driver: Driver, cluster: Cluste
     for left in reversed(range(scenario.tries)):
         await (proxy := Proxy(cluster.addresses)).start()
         try:
-            async with asyncio.timeout(TRIAL_SECONDS):
+            async with asyncio.timeout(scenario.seconds):
                 name = f"trial{next(numbers)}"
                 await scenario.run(Trial(language, driver, cluster, proxy, name, barrier, links.get(cluster)))
             print(f"ok      {title}, {time.monotonic() - begun:.0f} s", flush=True)

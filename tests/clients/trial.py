@@ -80,6 +80,8 @@ class Scenario:
     cluster: str = "shared"
     tries: int = 1
     """More than 1 only if a starved process can rightly fail. The fault that is tested must fail each try."""
+    seconds: float = 180
+    """The time limit of each try."""
     is_host: bool = False
     """It needs the frameworks of hosts/requirements.txt, so only `run --hosts` has it."""
     is_alone: bool = False

@@ -139,9 +139,11 @@ async def answer(command: dict[str, Any]) -> None:
 
 async def main() -> None:
     logging.disable(logging.WARNING)
-    asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1200))
+    loop, lines = asyncio.get_running_loop(), asyncio.StreamReader(limit=2**26)
+    loop.set_default_executor(ThreadPoolExecutor(1200))
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
     async with asyncio.TaskGroup() as commands:
-        while line := await asyncio.to_thread(sys.stdin.readline):
+        while line := await lines.readline():
             command = json.loads(line)
             tasks[command["id"]] = commands.create_task(answer(command))
 

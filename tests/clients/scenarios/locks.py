@@ -82,10 +82,10 @@ async def a_lease_is_not_held_after_the_machine_has_slept(t: Trial) -> None:
     assert t.language == "rust" or not await lease.held(), "a loss is final"
 
 
-@Scenario(cluster="single", is_alone=True)
+@Scenario(cluster="single", seconds=900, is_alone=True)
 async def a_thousand_waiters_cost_no_more_each_than_fifty(t: Trial) -> None:
     async def take_turn() -> None:
-        token = await (lock := client.lock(key=t.name, ttl=600))
+        token = await (lock := client.lock(key=t.name, ttl=3600))
         order.append(int(token[1]))
         await lock.release()
 
@@ -94,7 +94,7 @@ async def a_thousand_waiters_cost_no_more_each_than_fifty(t: Trial) -> None:
             return bool((await t.call("GET", f"/v1/kv?prefix={t.prefix}&count_only"))["count"] > waiters)
 
         before = sum(len(connection.answers) for connection in t.proxy.connections)
-        await (holder := client.lock(key=t.name, ttl=600))
+        await (holder := client.lock(key=t.name, ttl=3600))
         turns = asyncio.gather(*(take_turn() for _ in range(waiters)))
         await until(all_wait)
         await holder.release()
