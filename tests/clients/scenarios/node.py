@@ -30,8 +30,6 @@ def express_project(t: Trial) -> Path:
     shutil.copytree(ROOT / "client/examples/express", project)
     (project / "node_modules").symlink_to(TOOLS)
     (project / "package.json").write_text("{}")
-    options = {"module": "commonjs", "target": "es2022", "strict": True, "esModuleInterop": True, "skipLibCheck": True}
-    (project / "tsconfig.json").write_text(json.dumps({"compilerOptions": options | {"types": ["node"]}}))
     return project
 
 
@@ -88,7 +86,7 @@ async def express_follows_its_settings_and_ends_at_sigterm(t: Trial) -> None:
     project = express_project(t)
     await output_of(TOOLS / ".bin/tsc", "--module", "node16", cwd=project)
     variables = {"KVCTL_ENDPOINTS": ",".join(t.cluster.urls), "PORT": "0"}
-    service = await start("node", project / "main.js", variables=variables)
+    service = await start("node", project / "build/main.js", variables=variables)
     assert service.stdout
     address = json.loads(await service.stdout.readline())
     await until(lambda: answers(409))
@@ -101,8 +99,8 @@ async def express_follows_its_settings_and_ends_at_sigterm(t: Trial) -> None:
 
 @Scenario(("typescript", "rust"))
 async def the_guide_on_services_prints_its_example(t: Trial) -> None:
-    folder, mark = {"typescript": ("express", "ts"), "rust": ("service", "rust")}[t.language]
-    blocks = re.findall(f"```{mark}\n(.*?)```", (ROOT / f"docs/{t.language}-services.md").read_text(), re.DOTALL)
+    folder = {"typescript": "express", "rust": "service"}[t.language]
+    blocks = re.findall(r"```\w+\n(.*?)```", (ROOT / f"docs/{t.language}-services.md").read_text(), re.DOTALL)
     for file in (ROOT / "client/examples" / folder).iterdir():
         assert file.read_text() in blocks, f"the guide differs from {file.name}"
 
