@@ -11,6 +11,7 @@ use raftkv_tls::{ClientTls, TlsFiles};
 use crate::client::{Attempts, Client};
 use crate::endpoint::Dialling;
 use crate::error::Error;
+use crate::home::Home;
 use crate::login::{Credentials, PasswordLogin};
 use crate::silence::Silence;
 use crate::token::{TokenSetting, TokenSource};
@@ -186,6 +187,7 @@ impl ClientBuilder {
                 tls,
                 credentials,
                 silence: Silence::default(),
+                home: Home::default(),
             },
             self.attempts,
             self.timeout,

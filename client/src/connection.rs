@@ -13,7 +13,7 @@ use bytes::BytesMut;
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::internal::{HOLDINGS, HoldingsQuestion, OWNED_COSTS, STATEMENTS};
 use raftkv_protocol::{
-    Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ConnectionContext, ErrorCode, FOLDERS,
+    Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ClusterId, ConnectionContext, ErrorCode, FOLDERS,
     FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello,
     HistorySubject, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, OWN_PASSWORD, ProtocolError,
     RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP,
@@ -193,7 +193,7 @@ impl Connection {
                 address: address.clone(),
                 source,
             })?;
-            Connection::open_one(&address, &addresses, tls, token, timeout).await
+            Connection::open_one(&address, &addresses, tls, token, None, timeout).await
         };
         match time::timeout(timeout, opening).await {
             Ok(outcome) => outcome,
@@ -204,16 +204,18 @@ impl Connection {
         }
     }
 
-    /// Connects to the first of the server's addresses that answers. `timeout` applies to each address.
+    /// Connects to the first of the server's addresses that answers. `timeout` applies to each address. A node of
+    /// another cluster than `cluster` refuses the connection.
     pub(crate) async fn open_one(
         address: &Address,
         addresses: &Addresses,
         tls: Option<&ClientTls>,
         token: Option<&Token>,
+        cluster: Option<ClusterId>,
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
         let attempt = |socket| async move {
-            match time::timeout(timeout, handshake(address.clone(), socket, tls, token)).await {
+            match time::timeout(timeout, handshake(address.clone(), socket, tls, token, cluster)).await {
                 Ok(outcome) => outcome,
                 Err(_) => Err(ConnectionError::ConnectTimedOut {
                     address: address.clone(),
@@ -228,6 +230,11 @@ impl Connection {
     #[must_use]
     pub fn address(&self) -> &Address {
         &self.address
+    }
+
+    /// The cluster of the server; `None`: it had none at the handshake.
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.context.cluster
     }
 
     /// The one of the server's addresses that has answered.
@@ -467,11 +474,13 @@ async fn handshake(
     socket: SocketAddr,
     tls: Option<&ClientTls>,
     token: Option<&Token>,
+    cluster: Option<ClusterId>,
 ) -> Result<Connection, ConnectionError> {
     let hello = hello(socket, tls, token).map_err(|rejection| ConnectionError::Rejected {
         address: address.clone(),
         rejection,
     })?;
+    let hello = Hello { cluster, ..hello };
     let connect = |source| ConnectionError::Connect {
         address: address.clone(),
         source,
@@ -593,7 +602,7 @@ mod tests {
         let addresses = Addresses::new(sockets).unwrap();
         let address = Address::from("db.example:7001");
         let begun = std::time::Instant::now();
-        let opened = Connection::open_one(&address, &addresses, None, None, PATIENCE).await;
+        let opened = Connection::open_one(&address, &addresses, None, None, None, PATIENCE).await;
         assert_eq!(*opened.unwrap().address(), address);
         assert!(begun.elapsed() < PATIENCE);
     }

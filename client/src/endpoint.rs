@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::{Call, Delivery, Undelivered, Waiter};
+use crate::home::Home;
 use crate::lane;
 use crate::login::Credentials;
 use crate::per_runtime::{PerRuntime, is_elsewhere};
@@ -29,6 +30,7 @@ pub(crate) struct Dialling {
     pub(crate) tls: Option<Arc<ClientTls>>,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) silence: Silence,
+    pub(crate) home: Home,
 }
 
 /// Sender of requests to the task of a connection; see [`lane::run`].

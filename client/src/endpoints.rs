@@ -61,6 +61,7 @@ pub(crate) struct Endpoints {
     asked: Option<(u64, Instant)>,
     /// Time at which the members were last learnt.
     learnt_at: Option<Instant>,
+    /// The options for learnt servers.
     dialling: Dialling,
 }
 
@@ -126,7 +127,10 @@ impl Endpoints {
             term: 0,
             asked: None,
             learnt_at: None,
-            dialling,
+            dialling: Dialling {
+                home: dialling.home.of_learnt_addresses(),
+                ..dialling
+            },
         }
     }
 
@@ -305,6 +309,7 @@ mod tests {
                 tls: None,
                 credentials: None,
                 silence: Silence::default(),
+                home: crate::home::Home::default(),
             },
         )
     }

@@ -155,6 +155,7 @@ impl Lane {
             tls,
             credentials,
             silence,
+            home,
             ..
         } = self.dialling.clone();
         let failed = |source| ConnectionError::Connect {
@@ -178,8 +179,18 @@ impl Lane {
             after: silence.connecting,
         };
         let open = |token: Option<Token>| {
-            let (address, addresses, tls) = (&address, &addresses, tls.as_deref());
-            async move { Connection::open_one(address, addresses, tls, token.as_ref(), silence.connecting).await }
+            let (address, addresses, tls, cluster) = (&address, &addresses, tls.as_deref(), home.expected());
+            async move {
+                Connection::open_one(
+                    address,
+                    addresses,
+                    tls,
+                    token.as_ref(),
+                    cluster,
+                    silence.connecting,
+                )
+                .await
+            }
         };
         let connecting = async {
             match &credentials {
@@ -189,7 +200,10 @@ impl Lane {
             }
         };
         Ok(match self.meanwhile(connecting, unconnected).await? {
-            Ok(connection) => Ok(connection),
+            Ok(connection) => {
+                home.note(connection.cluster());
+                Ok(connection)
+            }
             Err(NotOpened::Failed(error)) => Err(error),
             Err(NotOpened::Busy(response)) => {
                 for call in self.waiting.drain(..) {
@@ -470,6 +484,7 @@ mod tests {
             tls: None,
             credentials: None,
             silence,
+            home: crate::home::Home::default(),
         }
     }
 

@@ -102,6 +102,7 @@ mod error;
 mod fake_server;
 mod history;
 mod holdings;
+mod home;
 mod in_flight;
 mod into_bytes;
 mod lane;

@@ -140,6 +140,7 @@ impl Cluster {
             tls: None,
             credentials: None,
             silence: SILENCE,
+            home: crate::home::Home::default(),
         };
         Client::new(
             &given,

@@ -425,6 +425,19 @@ fn a_machine_that_another_cluster_still_lists_is_added_and_both_serve() {
     wait_for_voters(&production.node, &["n3", "n9"]);
     site.write(2);
     site.write(0);
+
+    // Without a leader, a client of the first cluster tries all addresses that it lists.
+    switch_off(&mut site.members[1]);
+    wait_for_reason(&site.members[0].node, "no leader is known");
+    let refused = site.members[0]
+        .node
+        .kvctl()
+        .run(&["set", "stray", "v", "--timeout", "8s"]);
+    assert_ne!(refused.code, Some(0), "{refused:?}");
+    assert_eq!(
+        production.node.http().get("stray").expect("an answer").status,
+        404
+    );
 }
 
 #[test]
