@@ -31,7 +31,8 @@ recipe() {
 }
 with_input() { exec "${@:2}" <>"$1"; }
 
-last_line() { tail -n 1 "$work/$1.log"; }
+# The libraries print warnings between the lines of a program, at times that vary.
+last_line() { sed -E '/^(raftkv: |a watch has lost |the lease [0-9a-f]+ is lost: )/d' "$work/$1.log" | tail -n 1; }
 says() { eventually prints "$2" last_line "$1"; }
 has_keys() { [ "$(kvctl get --prefix "$1" | wc -l)" -eq "$2" ]; }
 exceeds() { [ "$(kvctl get "$1")" -gt "$2" ]; }
