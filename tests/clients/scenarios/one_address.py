@@ -5,7 +5,7 @@ import asyncio
 from cluster import until
 from machine import by_name, with_name
 from remote import Call, Driver
-from trial import OVER_HTTP, Scenario, Trial
+from trial import Scenario, Trial
 
 TTL = 12
 
@@ -47,7 +47,7 @@ async def behind_a_name_a_silent_node_costs_no_lock(t: Trial) -> None:
     await nothing_is_lost(t, client, lock, watch)
 
 
-@Scenario(OVER_HTTP, cluster="divided")
+@Scenario(cluster="divided")
 async def behind_a_balancer_a_node_without_a_leader_is_left(t: Trial) -> None:
     async def leader() -> object:
         return (await t.call("GET", "/status"))["leader"]
