@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_tls::HandshakeError;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -24,6 +24,9 @@ pub(super) const PROTOCOLS: &[&str] = &["h2", "http/1.1", "http/1.0"];
 
 /// The protocols while HTTP/2 has to wait (`gate.rs`). Probes and browsers offer both, and gRPC only HTTP/2.
 pub(super) const HTTP1_FIRST: &[&str] = &["http/1.1", "http/1.0", "h2"];
+
+/// Size of the request that a refused client can complete: the largest value in base64, and a margin.
+const MOST_DISCARDED_BYTES: u64 = 24 << 20;
 
 /// The answer to plain HTTP. Without it curl and browsers would report a broken connection.
 const PLAIN_REFUSED: &str = "this port requires TLS: use https://";
@@ -62,16 +65,26 @@ pub(super) async fn accept(
         if !protocols.is_empty() {
             Arc::make_mut(&mut config).alpn_protocols = protocols.iter().copied().map(Vec::from).collect();
         }
-        let accepted = TlsAcceptor::from(config).accept(stream).await;
+        let (error, stream) = match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+            Ok(accepted) => return Ok(accepted),
+            Err(failed) => failed,
+        };
         // The error includes the alert of TLS itself.
-        accepted.inspect_err(|error| {
-            if let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()).cloned() {
-                tls.note_refused(from, &HandshakeError::Tls(cause));
-            }
-        })
+        if let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref()).cloned() {
+            tls.note_refused(from, &HandshakeError::Tls(cause));
+            discard_request(stream).await;
+        }
+        Err(error)
     };
     let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accept).await;
     accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+}
+
+/// Reads what a refused client still sends. In TLS 1.3 it writes its request before it learns of the refusal. Closing the socket
+/// with that unread would reset the connection, and the client could lose the alert that says that its write had no effect.
+async fn discard_request(mut stream: Box<dyn Transport>) {
+    let _ = stream.shutdown().await;
+    let _ = tokio::io::copy(&mut stream.take(MOST_DISCARDED_BYTES), &mut tokio::io::sink()).await;
 }
 
 async fn refuse_plain(stream: &TcpStream) -> io::Result<()> {

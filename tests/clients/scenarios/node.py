@@ -148,7 +148,7 @@ import {{ startNode }} from 'raftkv/testing';
 process.chdir('{files}');
 const {{ url }} = await startNode({{ flags: '--tls-ca ca.pem --tls-cert n.pem --tls-key n.key'.split(' ') }});
 const client = new Client({{ endpoints: url.replace('http', 'https'), tlsCa: 'ca.pem', timeoutMs: 9e4 }});
-// In some rounds the node resets the connection during the upload, so that its alert is lost.
+// The alert arrives during the upload. A node that closed its socket at once would destroy it in some rounds.
 for (let round = 0; round < 10; round++) await client.set('a', 'x'.repeat(2e6)).catch(e => console.log(e.name));"""
     output = await output_of("node", "--input-type=module", "--eval", source, cwd=APPLICATION, variables=WITH_SERVER)
     assert output.split() == ["Unavailable"] * 10, output
