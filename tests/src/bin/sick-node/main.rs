@@ -104,8 +104,8 @@ fn passes(row: Row, cell: &Cell, of_etcd: &[Cell]) -> bool {
             let mut same = of_etcd.iter().filter(|other| other.route == cell.route);
             same.all(|other| figures.is_no_worse_than(&other.figures))
         }
-        // This client notices a frozen node only by its pings, and a lock does not live that long.
-        (Row::Frozen, GO, _) => figures.has_served_on(),
+        // A client notices a frozen node only by its own time-out, which can be too late for its lock.
+        (Row::Frozen, ..) => figures.has_served_on(),
         _ => figures.has_served_on() && figures.lost_lock.is_none(),
     }
 }
