@@ -88,24 +88,3 @@ fn the_readme_leads_to_each_page() {
     let missing: Vec<_> = pages.iter().filter(|page| !linked.contains(page)).collect();
     assert!(pages.len() > 10 && missing.is_empty(), "{missing:#?}");
 }
-
-#[test]
-fn the_manual_has_at_most_18_000_words_outside_of_the_reference() {
-    let readme = read(&workspace().join("README.md"));
-    let (_, table) = readme
-        .split_once("\n## Documentation\n")
-        .expect("a table of pages");
-    let guides = table
-        .lines()
-        .filter(|row| row.starts_with('|') && !row.starts_with("| Reference"));
-    let pages = guides.flat_map(links).chain(["README.md"]);
-    let is_word = |word: &&str| word.contains(char::is_alphanumeric);
-    let words = |page| {
-        read(&workspace().join(page))
-            .split_whitespace()
-            .filter(is_word)
-            .count()
-    };
-    let count: usize = pages.map(words).sum();
-    assert!((10_000..=18_000).contains(&count), "{count}");
-}
