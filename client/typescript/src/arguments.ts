@@ -11,6 +11,9 @@ const SYNONYMS: Record<string, string[]> = {
   guard: ['token'],
 };
 
+/** Options of other calls that select no keys. Programs for 0.6 can pass them to a delete in a shared object. */
+const HARMLESS_IN_DELETE = ['signal', 'ttlMs', 'lease', 'keepLifetime', 'timeoutMs', 'stale', 'reverse', 'keysOnly'];
+
 const warned = new Set<string>();
 
 /** Emits a warning of the process, once for each text. */
@@ -31,13 +34,12 @@ export function unknownNames(fields: object, known: readonly string[]): string[]
  * other unknown option gets a warning, because programs for 0.6 could share one object between different calls.
  */
 export function checkOptions(call: string, options: object, known: readonly string[]): void {
-  const advice = `its options are ${known.join(', ')}`;
+  const advice = listOf(known);
   if (typeof options !== 'object') {
     return warnOnce(`${call} takes its options as an object, not as a ${typeof options}; ${advice}`, 'Warning');
   }
   for (const name of unknownNames(options, known)) {
-    const meant = known.find(option => Reflect.get(options, option) === undefined && isMisspelling(name, option));
-    if (meant) throw new TypeError(`${call} has no option '${name}': did you mean '${meant}'?`);
+    refuseMisspelling(call, options, name, known);
     warnOnce(`${call} has no option '${name}', so it has no effect; ${advice}`, 'Warning');
   }
 }
@@ -46,6 +48,31 @@ export function checkOptions(call: string, options: object, known: readonly stri
 export function refuseMisplaced(call: string, options: object, fields: readonly string[], advice: string): void {
   const name = unknownNames(options, []).find(given => fields.some(field => isMisspelling(given, field)));
   if (name !== undefined) throw new TypeError(`${call} has no option '${name}': ${advice}`);
+}
+
+/** Throws for a condition among the options of an operation, which would run without it. */
+export function refuseConditions(call: string, options: object): void {
+  refuseMisplaced(call, options, ['guard'], "make it the 'guard' of the transaction, as in transact({ guard, then })");
+  const advice = "put a check, such as Check.modRevision(key, '=', revision), into 'when' of the transaction";
+  refuseMisplaced(call, options, ['ifRevision', 'when'], advice);
+}
+
+/** Like `checkOptions`, but also throws for a name like `dryRun`, which may have been meant to spare keys. */
+export function checkOptionsOfDelete(call: string, options: object, known: readonly string[]): void {
+  refuseMisplaced(call, options, ['prefix', 'from', 'to', 'limit'], 'only its first argument selects the keys');
+  const [name] = typeof options === 'object' ? unknownNames(options, [...known, ...HARMLESS_IN_DELETE]) : [];
+  if (name === undefined) return checkOptions(call, options, known);
+  refuseMisspelling(call, options, name, known);
+  throw new TypeError(`${call} has no option '${name}', so nothing was deleted; ${listOf(known)}`);
+}
+
+function refuseMisspelling(call: string, options: object, name: string, known: readonly string[]): void {
+  const meant = known.find(option => Reflect.get(options, option) === undefined && isMisspelling(name, option));
+  if (meant) throw new TypeError(`${call} has no option '${name}': did you mean '${meant}'?`);
+}
+
+function listOf(known: readonly string[]): string {
+  return known.length > 0 ? `its options are ${known.join(', ')}` : 'it takes no options';
 }
 
 function isMisspelling(name: string, option: string): boolean {

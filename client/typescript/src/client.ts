@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 
-import { checkOptions, refuseMisplaced } from './arguments.js';
+import { checkOptions, checkOptionsOfDelete, refuseMisplaced } from './arguments.js';
 import type { BranchJson, Integer, PageJson } from './documents.js';
 import { ConditionFailed, NotHeld } from './errors.js';
 import { below, bounds, keyBytes, toKey, type Data, type Keys, type Range } from './keys.js';
@@ -117,8 +117,7 @@ export class Client implements AsyncDisposable {
 
   /** Deletes a key or a range atomically, and returns the number of deleted keys. */
   async delete(keys: Keys, options: WriteOptions = {}): Promise<number> {
-    refuseMisplaced('delete', options, ['prefix', 'from', 'to', 'limit'], 'only its first argument selects the keys');
-    checkOptions('delete', options, WRITE);
+    checkOptionsOfDelete('delete', options, WRITE);
     return (await this.#write(keys, Op.delete(keys), options)).results[0]!.count;
   }
 

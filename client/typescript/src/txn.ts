@@ -1,6 +1,6 @@
 // The conditions, operations and results of transactions.
 
-import { checkOptions } from './arguments.js';
+import { checkOptions, checkOptionsOfDelete, refuseConditions } from './arguments.js';
 import type { BranchJson } from './documents.js';
 import { bounds, boundsOfDelete, keyBytes, toBytes, toJson, type Data, type Keys } from './keys.js';
 import { KeyValue, serializable } from './records.js';
@@ -71,6 +71,7 @@ export class Op {
 
   /** Sets a key. */
   static put(key: Data, value: Data, options: Lifetime = {}): Op {
+    refuseConditions('Op.put', options);
     checkOptions('Op.put', options, LIFETIME);
     const { ttlMs, lease, keepLifetime } = options;
     const lifetime = {
@@ -87,17 +88,24 @@ export class Op {
   }
 
   /** Deletes a key or a range. */
-  static delete(keys: Keys): Op {
+  static delete(keys: Keys): Op;
+  static delete(keys: Keys, surplus?: unknown): Op {
+    refuseConditions('Op.delete', optionsIn(surplus));
+    checkOptionsOfDelete('Op.delete', optionsIn(surplus), []);
     return new Op({ delete: toJson(boundsOfDelete(keys)) });
   }
 
   /** Adds to the decimal number in a key. A missing key counts as 0. */
-  static increment(key: Data, by: bigint | number = 1): Op {
+  static increment(key: Data, by?: bigint | number): Op;
+  static increment(key: Data, by: bigint | number = 1, surplus?: unknown): Op {
+    refuseConditions('Op.increment', { ...optionsIn(by), ...optionsIn(surplus) });
+    checkOptions('Op.increment', optionsIn(surplus), []);
     return new Op({ increment: { ...toJson({ key: keyBytes(key) }), by } });
   }
 
   /** Reads a key or a range, with the changes of earlier operations. */
   static get(keys: Keys, options: { limit?: number } = {}): Op {
+    refuseConditions('Op.get', options);
     checkOptions('Op.get', options, ['limit']);
     return new Op({ get: { ...toJson(bounds(keys)), limit: options.limit } });
   }
@@ -106,6 +114,11 @@ export class Op {
   toJSON(): object {
     return this.#json;
   }
+}
+
+/** Plain JavaScript can pass options to a call that has none. The index from `keys.map(Op.delete)` is no option. */
+function optionsIn(argument: unknown): object {
+  return typeof argument === 'object' && argument !== null ? argument : {};
 }
 
 /** The result of an operation. */

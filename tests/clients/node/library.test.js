@@ -73,6 +73,52 @@ test('a misspelt option is refused', async () => {
   assert.equal(await client.get(key), undefined);
 });
 
+test('an operation refuses a condition', () => {
+  const ops = [
+    options => Op.put('a', '', options),
+    options => Op.putJson('a', 1, options),
+    options => Op.delete('a', options),
+    options => Op.increment('a', 1, options),
+    options => Op.increment('a', options),
+    options => Op.get('a', options),
+  ];
+  for (const op of ops) {
+    for (const name of ['guard', 'gaurd', 'token']) {
+      assert.throws(() => op({ [name]: {} }), { name: 'TypeError', message: /'guard' of the transaction/ });
+    }
+    for (const name of ['ifRevision', 'if_revision', 'ifRevison', 'when']) {
+      assert.throws(() => op({ [name]: 0n }), { name: 'TypeError', message: /'when' of the transaction/ });
+    }
+  }
+});
+
+test('each operation reports an unknown option', async () => {
+  const warnings = await warningsOf(() => {
+    Op.increment('a', 1, { ttlMs, guard: undefined });
+    // `map` passes an index, which is no option.
+    ['a', 'b'].map(Op.delete);
+  });
+  assert.match(warnings.join('\n'), /^Warning: raftkv: Op.increment has no option 'ttlMs'.*$/);
+  assert.throws(() => Op.delete('a', { dryRun: true }), { name: 'TypeError', message: /no option 'dryRun'/ });
+});
+
+test('a delete with an unknown option deletes nothing', async () => {
+  const prefix = newPrefix();
+  await client.set(`${prefix}a`, '');
+  await assert.rejects(client.delete({ prefix }, { dryRun: true }), { name: 'TypeError', message: /'dryRun'/ });
+  assert.equal(await client.count({ prefix }), 1);
+});
+
+test('a delete only warns of the options of a put', async () => {
+  const [key, shared] = [`${newPrefix()}a`, { ttlMs }];
+  await client.set(key, '', shared);
+  const warnings = await warningsOf(async () => {
+    assert.equal(await client.delete(key, shared), 1);
+    Op.delete(key, shared);
+  });
+  assert.match(warnings.join('\n'), /: delete has no option 'ttlMs'.*\n.*: Op.delete has no option 'ttlMs'/);
+});
+
 test('any other unknown option gets one warning', async () => {
   const key = `${newPrefix()}a`;
   const warnings = await warningsOf(async () => {

@@ -36,6 +36,7 @@ assert.deepEqual(leadership.token, token);
 const shared = { guard: token, lease: leadership.lease.id };
 await client.set(`${app}report`, 'done', shared);
 assert.equal(await client.delete(`${app}report`, shared), 1);
+await client.transact({ then: [`${app}report`].map(Op.delete) });
 
 // The program follows its settings until SIGTERM, and then ends with the status 0.
 process.once('SIGTERM', () => void client.close().then(() => process.exit()));
