@@ -151,7 +151,13 @@ export function resultsOf(branch: BranchJson): OpResult[] {
 }
 
 export function jsonText(value: unknown): string {
-  const text = JSON.stringify(value) as string | undefined;
+  const text = JSON.stringify(value, unlessPromise) as string | undefined;
   if (text === undefined) throw new TypeError(`JSON has no form for a value of the type ${typeof value}`);
   return text;
+}
+
+/** A forgotten `await` would replace the stored value with `{}`. */
+function unlessPromise(_: string, value: unknown): unknown {
+  if (typeof (value as Partial<PromiseLike<unknown>> | null | undefined)?.then !== 'function') return value;
+  throw new TypeError('JSON has no form for a promise: await it first');
 }

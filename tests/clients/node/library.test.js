@@ -119,6 +119,15 @@ test('a delete only warns of the options of a put', async () => {
   assert.match(warnings.join('\n'), /: delete has no option 'ttlMs'.*\n.*: Op.delete has no option 'ttlMs'/);
 });
 
+test('a promise is not stored as JSON', async () => {
+  const [key, error] = [`${newPrefix()}a`, { name: 'TypeError', message: /await/ }];
+  for (const value of [Promise.resolve(1), { nested: [Promise.resolve(1)] }]) {
+    await assert.rejects(client.setJson(key, value), error);
+    assert.throws(() => Op.putJson(key, value), error);
+  }
+  assert.equal(await client.get(key), undefined);
+});
+
 test('any other unknown option gets one warning', async () => {
   const key = `${newPrefix()}a`;
   const warnings = await warningsOf(async () => {
