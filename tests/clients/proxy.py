@@ -54,6 +54,8 @@ class Proxy:
         """The nodes to which the URL of `balancer` leads new connections, in turn."""
         self.blocks: Callable[[Connection], bool] = lambda _: False
         """Selects connections that pass nothing more."""
+        self.renewal_seconds = 0.0
+        """The time for which each request that renews a lease is held back."""
         self._addresses = addresses
         self._is_open = [asyncio.Event() for _ in addresses]
 
@@ -115,6 +117,8 @@ class Proxy:
                     self.latest.append((connection.node, piece))
                     if self.lose_answers_to and self.lose_answers_to.encode() in window:
                         connection.loses_answers = True
+                    if self.renewal_seconds and b"/renew" in piece:
+                        await asyncio.sleep(self.renewal_seconds)
                 elif connection.loses_answers:
                     continue
                 elif self.cut_before and (at := window.find(self.cut_before.encode())) >= 0:

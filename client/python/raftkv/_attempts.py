@@ -11,6 +11,9 @@ from ._http import Failure
 ATTEMPT_SECONDS = 3.0
 # One URL can lead to all nodes, of which a cluster usually has this many.
 USUAL_NODES = 3
+QUICK_ATTEMPTS = 6
+# A new connection with TLS needs a few round trips.
+SHORTEST_ATTEMPT_SECONDS = 0.25
 
 
 class Attempts:
@@ -24,6 +27,7 @@ class Attempts:
         self._limit = min(ATTEMPT_SECONDS, timeout / 2)
         self._failures: dict[str, Failure] = {}
         self._count = self._silences = 0
+        self._quick_left, self._quick_limit = 0, self._limit
         self.is_persistent = False
 
     def persistent(self) -> Self:
@@ -37,17 +41,30 @@ class Attempts:
         self._silences_per_round = max(self._endpoints, USUAL_NODES)
         return self
 
+    def for_renewal(self, ttl: float) -> Self:
+        """Begins with quick attempts, because a load balancer can choose the same silent node again and again.
+
+        They take at most a third of `ttl`, which leaves time for an attempt of the usual length if the cluster is slow.
+        """
+        self.for_lease(ttl)
+        self._quick_limit = min(self._limit, max(ttl / 20, SHORTEST_ATTEMPT_SECONDS))
+        self._quick_left = min(QUICK_ATTEMPTS, int(ttl / 3 / self._quick_limit))
+        return self
+
     def until_last_start(self) -> float:
         return self.last_start - time.monotonic()
 
     def next_deadline(self) -> float:
         # If all nodes are silent, the request may just be slow.
         limit = self._limit * 2.0 ** min(self._silences // self._silences_per_round, 4)
-        return min(time.monotonic() + limit, self._deadline)
+        return min(time.monotonic() + (self._quick_limit if self._quick_left else limit), self._deadline)
 
     def pause_after(self, url: str, failure: Failure) -> float:
         """Returns the time until the next attempt. Raises `Unavailable` if no attempt is left."""
         self._failures[url] = failure
+        if failure.is_silence and self._quick_left and self.until_last_start() > 0:
+            self._quick_left -= 1
+            return 0
         self._count += 1
         self._silences += failure.is_silence
         rounds, rest = divmod(self._count, self._endpoints)

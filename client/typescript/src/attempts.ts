@@ -9,6 +9,11 @@ import type { Request, Transport } from './transport.js';
 /** A node waits up to 2.5 s for a leader before it answers. */
 export const ATTEMPT_MS = 3000;
 
+const QUICK_ATTEMPTS = 6;
+
+/** A new connection with TLS needs a few round trips. */
+const SHORTEST_ATTEMPT_MS = 250;
+
 /** Work without a time limit gets a warning when it has failed for longer than a failover takes. */
 const WARNING_MS = 5000;
 
@@ -50,6 +55,8 @@ export class Attempts {
   readonly #failures = new Map<string, Failure>();
   #count = 0;
   #silences = 0;
+  #quickLeft = 0;
+  #quickMs = 0;
   #firstFailure: Moment | undefined;
   #hasWarned = false;
 
@@ -63,12 +70,23 @@ export class Attempts {
     this.#limitMs = Math.min(limitMs, timeoutMs / 2);
   }
 
+  /**
+   * Begins with quick attempts, because a load balancer can choose the same silent node again and again. They take at
+   * most a third of `ttlMs`, which leaves time for an attempt of the usual length if the cluster is slow.
+   */
+  forRenewal(ttlMs: number): this {
+    this.#quickMs = Math.min(this.#limitMs, Math.max(ttlMs / 20, SHORTEST_ATTEMPT_MS));
+    this.#quickLeft = Math.min(QUICK_ATTEMPTS, Math.floor(ttlMs / 3 / this.#quickMs));
+    return this;
+  }
+
   begin(): { route: Route; limitMs: number } {
     this.latest = new Moment();
     this.first ??= this.latest;
     // If all endpoints are silent, the request may just be slow.
     const rounds = Math.floor(this.#silences / Math.max(this.#transport.endpoints.length, this.#leastNodes));
-    const limitMs = Math.min(this.#limitMs * 2 ** Math.min(rounds, 4), this.#deadline - performance.now());
+    const wantedMs = this.#quickLeft > 0 ? this.#quickMs : this.#limitMs * 2 ** Math.min(rounds, 4);
+    const limitMs = Math.min(wantedMs, this.#deadline - performance.now());
     return { route: this.#transport.route(), limitMs: Math.max(1, limitMs) };
   }
 
@@ -87,6 +105,10 @@ export class Attempts {
     // New connections would only add to an overload.
     if (failure.traits.code !== 'overloaded') endpoint.avoid(route);
     this.#failures.set(endpoint.url, failure);
+    if (failure.traits.isSilence && this.#quickLeft > 0 && performance.now() < this.lastStart) {
+      this.#quickLeft--;
+      return;
+    }
     if (failure.traits.isSilence) this.#silences++;
     const rounds = ++this.#count / endpoints.length;
     const pauseMs = Number.isInteger(rounds) ? Math.min(50 * 2 ** rounds, 1000) * (0.5 + Math.random() / 2) : 0;

@@ -114,7 +114,7 @@ function attemptsFor(transport: Transport, ttlMs: number, timeoutMs: number): At
 
 /** Returns the time at which the successful request was sent. */
 async function renew(transport: Transport, id: string, ttlMs: number, timeoutMs: number, signal?: AbortSignal) {
-  const attempts = attemptsFor(transport, ttlMs, timeoutMs);
+  const attempts = attemptsFor(transport, ttlMs, timeoutMs).forRenewal(ttlMs);
   await transport.upkeep({ method: 'POST', path: `/v1/leases/${id}/renew`, signal }, attempts);
   return attempts.latest;
 }

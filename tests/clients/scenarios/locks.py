@@ -22,6 +22,15 @@ async def a_lease_outlives_a_silent_node(t: Trial) -> None:
     assert await t.read() == {}
 
 
+@Scenario(OVER_HTTP, tries=3)
+async def a_lease_outlives_renewals_that_are_too_slow_for_quick_attempts(t: Trial) -> None:
+    t.proxy.renewal_seconds = 1.5
+    await (lease := (await t.connect()).lease(ttl=12))
+    await t.outlast(12)
+    assert await lease.held()
+    await lease.release()
+
+
 @Scenario(tries=3)
 async def a_holder_learns_of_a_revoked_lease(t: Trial) -> None:
     id = await (lease := (await t.connect()).lease(ttl=15))

@@ -5,7 +5,7 @@ import asyncio
 from cluster import until
 from machine import by_name, with_name
 from remote import Call, Driver
-from trial import Scenario, Trial
+from trial import OVER_HTTP, Scenario, Trial
 
 TTL = 12
 
@@ -36,6 +36,18 @@ async def behind_a_balancer_a_silent_node_costs_no_lock(t: Trial) -> None:
     t.proxy.stall(0)
     t.proxy.balanced = [1, 2]
     await nothing_is_lost(t, client, lock, watch)
+
+
+@Scenario(OVER_HTTP, tries=3)
+async def a_lock_outlasts_six_renewals_that_reach_a_silent_node(t: Trial) -> None:
+    """A balancer without health checks can choose the same node for one connection after another."""
+    t.proxy.blocks = lambda connection: b"/renew" in connection.requests and t.proxy.count("/renew") <= 6
+    client = await t.connect(endpoints=[await t.proxy.balancer()])
+    await (lock := client.lock(key=f"{t.name}-lock", ttl=TTL))
+    await t.outlast(TTL)
+    assert await lock.held()
+    await client.set(key=t.key("a"), value="", guard=await lock)
+    await client.close()
 
 
 @Scenario(tries=3)

@@ -61,7 +61,7 @@ class AsyncLease:
                 await runtime.sleep(self._ttl / 3 - self._renewed.elapsed())
                 if not self.held:
                     break
-                attempts = self._transport.attempts(self._remaining()).for_lease(self._ttl).persistent()
+                attempts = self._transport.attempts(self._remaining()).for_renewal(self._ttl).persistent()
                 renewed = await _renew(self._transport, self.id, attempts)
                 if not self.held:
                     break
@@ -127,7 +127,7 @@ async def _request_lease(transport: AsyncTransport, ttl: float) -> tuple[str, Mo
             id = (await transport.call(request, transport.attempts(timeout).for_lease(ttl)))["id"]
             # Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
             if begun.elapsed() > ttl / 3:
-                begun = await _renew(transport, id, transport.attempts(transport.settings.timeout).for_lease(ttl))
+                begun = await _renew(transport, id, transport.attempts(transport.settings.timeout).for_renewal(ttl))
             return id, begun
         except OutcomeUnknown as error:
             # A lease whose id is unknown has no keys, and expires.

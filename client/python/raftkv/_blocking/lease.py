@@ -62,7 +62,7 @@ class Lease:
                 runtime.sleep(self._ttl / 3 - self._renewed.elapsed())
                 if not self.held:
                     break
-                attempts = self._transport.attempts(self._remaining()).for_lease(self._ttl).persistent()
+                attempts = self._transport.attempts(self._remaining()).for_renewal(self._ttl).persistent()
                 renewed = _renew(self._transport, self.id, attempts)
                 if not self.held:
                     break
@@ -128,7 +128,7 @@ def _request_lease(transport: Transport, ttl: float) -> tuple[str, Moment]:
             id = (transport.call(request, transport.attempts(timeout).for_lease(ttl)))["id"]
             # Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
             if begun.elapsed() > ttl / 3:
-                begun = _renew(transport, id, transport.attempts(transport.settings.timeout).for_lease(ttl))
+                begun = _renew(transport, id, transport.attempts(transport.settings.timeout).for_renewal(ttl))
             return id, begun
         except OutcomeUnknown as error:
             # A lease whose id is unknown has no keys, and expires.
