@@ -69,9 +69,12 @@ export class Mirror implements AsyncIterable<View>, Disposable {
     return serializable({ records: this.#records, revision: this.#revision });
   }
 
-  /** The time since a node last updated or confirmed the state. A connected node does so each second. */
+  /**
+   * The time since a node last updated or confirmed the state. A connected node does so each second. The age of a
+   * closed mirror is `Infinity`.
+   */
   get ageMs(): number {
-    return this.#contact.ageMs;
+    return this.#ending.signal.aborted ? Infinity : this.#contact.ageMs;
   }
 
   /** Yields the current view, and then a new one after each change. A slow reader skips states. */

@@ -191,6 +191,20 @@ test('values can be JSON', async () => {
   await assert.rejects(client.setJson(`${prefix}a`, undefined), TypeError);
 });
 
+test('a mirror that has ended does not look fresh', async () => {
+  const [prefix, other, stop] = [newPrefix(), new Client({ timeoutMs: 90_000 }), new globalThis.AbortController()];
+  const mirrors = [
+    await client.mirror({ prefix }),
+    await client.mirror({ prefix }, { signal: stop.signal }),
+    await other.mirror({ prefix }),
+  ];
+  assert.ok(mirrors.every(mirror => Number.isFinite(mirror.ageMs)));
+  mirrors[0].close();
+  stop.abort();
+  await other.close();
+  assert.deepEqual(mirrors.map(mirror => mirror.ageMs), [Infinity, Infinity, Infinity]);
+});
+
 test('a lost lock is logged, and a released one is not', async t => {
   const warn = t.mock.method(globalThis.console, 'warn', () => undefined);
   await (await client.lock(newPrefix(), { ttlMs })).release();

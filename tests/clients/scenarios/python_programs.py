@@ -103,6 +103,52 @@ with client, client.lock(P + "lock", ttl=3600) as lock, client.mirror(below) as 
 
 
 @Scenario(ONCE)
+async def a_mirror_that_has_ended_is_closed_and_not_fresh(t: Trial) -> None:
+    source = """
+def report(mirror):
+    try:
+        mirror.get(P)
+    except raftkv.Closed:
+        print("closed", mirror.age)
+async def open_mirror():
+    return await raftkv.AsyncClient(timeout=90).mirror(below)
+async def cancel_under_a_reader():
+    views = aiter(mirror := await open_mirror())
+    await anext(views)
+    for task in asyncio.all_tasks() - {asyncio.current_task()}:
+        task.cancel()
+    async with asyncio.timeout(30):
+        await anext(views, None)
+    return mirror
+with client.mirror(below) as mirror:
+    print(mirror.age < float("inf"))
+report(mirror)
+report(mirror := asyncio.run(open_mirror()))
+asyncio.run(mirror.close())
+loop = asyncio.new_event_loop()
+mirror = loop.run_until_complete(open_mirror())
+loop.close()
+report(mirror)
+report(asyncio.run(cancel_under_a_reader()))
+# At a normal exit, asyncio would complain of the task that the closed loop has left behind.
+os._exit(0)"""
+    await prints(t, source, "True", *["closed inf"] * 4)
+
+
+@Scenario(ONCE)
+async def a_watch_ends_when_its_task_is_cancelled(t: Trial) -> None:
+    source = """
+async def main():
+    async with raftkv.AsyncClient(timeout=90) as other, other.watch(below) as watch:
+        for task in asyncio.all_tasks() - {asyncio.current_task()}:
+            task.cancel()
+        async with asyncio.timeout(30):
+            print(await anext(watch, "ended"))
+asyncio.run(main())"""
+    await prints(t, source, "ended")
+
+
+@Scenario(ONCE)
 async def a_lost_lease_is_logged_without_any_setup(t: Trial) -> None:
     source = """
 with client.lock(P + "lock", ttl=3600) as lock:

@@ -17,6 +17,7 @@ from .watch import batches
 
 # After these errors, a new snapshot replaces the changes that the watch cannot get.
 GAP_CODES = ("compacted", "too_large")
+CLOSED = "the mirror is closed: it ends with its `with` block, its client, and any event loop that runs it"
 
 
 class AsyncMirror:
@@ -67,9 +68,14 @@ class AsyncMirror:
 
     @property
     def age(self) -> float:
-        """The seconds since a node last updated or confirmed the state. A connected node does so each second."""
-        with suppress(Closed):
+        """The seconds since a node last updated or confirmed the state. A connected node does so each second.
+
+        The age of a closed mirror is infinite.
+        """
+        try:
             self._live_transport()
+        except Closed:
+            return math.inf
         return self._contact.elapsed()
 
     async def __aiter__(self) -> AsyncGenerator[View, None]:
@@ -90,17 +96,17 @@ class AsyncMirror:
 
     def _check(self) -> None:
         if self._is_closed:
-            raise Closed("the mirror is closed: read it within its block, or open it without `with` to keep it")
+            raise Closed(CLOSED)
         if self._error:
             raise self._error.with_traceback(None)
         if not self._is_whole:
             raise Unavailable("the mirror has not read its range since the fork")
 
     def _live_transport(self) -> AsyncTransport:
-        """In a child process, the first use starts the mirror again."""
+        """In a child process, the first use starts the mirror again. Raises `Closed` if the mirror has ended."""
+        if self._is_closed or self._task.has_ended:
+            raise Closed(CLOSED)
         if self._transport.is_inherited:
-            if self._is_closed:
-                self._check()
             transport = self._transport_of_process()
             with transport.mutex:
                 if self._transport is not transport:
@@ -115,6 +121,7 @@ class AsyncMirror:
             self._is_starting = True
             self._changed = runtime.Signal()
             self._task = runtime.Task(partial(self._follow, transport))
+            self._task.when_cancelled(self._end)
             self._transport = transport
 
     async def _follow(self, transport: AsyncTransport) -> None:

@@ -44,12 +44,23 @@ class Task:
     def __init__(self, work: Work) -> None:
         self._task = _spawn(work)
 
+    @property
+    def has_ended(self) -> bool:
+        """An event loop can be closed without a word to its tasks."""
+        return self._task.done() or self._task.get_loop().is_closed()
+
+    def when_cancelled(self, notice: Callable[[], None]) -> None:
+        """Others can cancel the task too, as `asyncio.run` does at its end."""
+        self._task.add_done_callback(lambda task: notice() if task.cancelled() else None)
+
     def cancel(self) -> None:
-        self._task.cancel()
+        if not self.has_ended:
+            self._task.cancel()
 
     async def finish(self) -> None:
         """Waits for the end of a cancelled task, so that the event loop can be closed."""
-        await asyncio.wait([self._task])
+        if not self.has_ended:
+            await asyncio.wait([self._task])
 
 
 async def shield(work: Work) -> None:

@@ -60,6 +60,7 @@ class AsyncWatch:
         self._error: Exception | None = None
         self._changed = runtime.Signal()
         self._task = runtime.Task(self._receive)
+        self._task.when_cancelled(self._end)
 
     def __aiter__(self) -> Self:
         return self

@@ -46,9 +46,12 @@ class Task:
     def __init__(self, work: Callable[[], None]) -> None:
         self._process = os.getpid()
         self._mutex = threading.RLock()
-        self._is_cancelled = False
+        self._is_cancelled = self.has_ended = False
         self._interrupt: Callable[[], None] | None = None
         threading.Thread(target=self._run, args=[work], name="raftkv", daemon=True).start()
+
+    def when_cancelled(self, notice: Callable[[], None]) -> None:
+        """Does nothing, because only its owner can cancel a thread."""
 
     def cancel(self) -> None:
         with self._mutex:
@@ -63,6 +66,7 @@ class Task:
         _current.set(self)
         with suppress(_Cancelled):
             work()
+        self.has_ended = True
 
     def _before_and_after_wait(self, interrupt: Callable[[], None] | None) -> None:
         # Unlike a thread, a greenlet survives a fork. It must not do the parent's work a second time. It cannot end

@@ -61,6 +61,7 @@ class Watch:
         self._error: Exception | None = None
         self._changed = runtime.Signal()
         self._task = runtime.Task(self._receive)
+        self._task.when_cancelled(self._end)
 
     def __iter__(self) -> Self:
         return self
