@@ -124,16 +124,25 @@ def txn_request(
     """With a guard, the transaction is nested in one that checks the key of the lock."""
     if idempotency_key is not None and not re.fullmatch("[!-~]{1,255}", idempotency_key):
         raise ValueError("an idempotency key must have 1 to 255 visible ASCII characters")
+    if guard and not (hasattr(guard, "key") and hasattr(guard, "revision")):
+        raise TypeError(f"guard must be a Token, not {type(guard).__name__}: pass lock.token")
     body = {
-        "compare": [check._json for check in when],
-        "then": [op._json for op in then],
-        "else": [op._json for op in otherwise],
+        "compare": [_json_of("when", check, Check) for check in when],
+        "then": [_json_of("then", op, Op) for op in then],
+        "else": [_json_of("otherwise", op, Op) for op in otherwise],
     }
     writes = any("get" not in op for op in body["then"] + body["else"])
     key = (idempotency_key or uuid.uuid4().hex) if writes else None
     if guard:
         body = {"compare": [Check.create_revision(guard.key, "=", guard.revision)._json], "then": [{"txn": body}]}
     return Request("POST", "/v1/txn", {}, body, key, is_key_named=idempotency_key is not None)
+
+
+def _json_of(argument: str, item: object, kind: type[Check] | type[Op]) -> Json:
+    if isinstance(item, kind):
+        return item._json
+    example = 'Check.value(key, "=", value)' if kind is Check else "Op.put(key, value)"
+    raise TypeError(f"each item of {argument} must be like {example}, not {type(item).__name__}")
 
 
 def op_result_of(document: Json) -> OpResult:

@@ -66,6 +66,14 @@ export function checkOptionsOfDelete(call: string, options: object, known: reado
   throw new TypeError(`${call} has no option '${name}', so nothing was deleted; ${listOf(known)}`);
 }
 
+/** Throws for an item such as the `false` that `when: [a === b]` leaves in a list. */
+export function refuseNonObjects(list: string, items: unknown[], example: string): void {
+  for (const item of items) {
+    if (typeof item === 'object' && item !== null) continue;
+    throw new TypeError(`each item of ${list} must be like ${example}, not ${String(item)}`);
+  }
+}
+
 function refuseMisspelling(call: string, options: object, name: string, known: readonly string[]): void {
   const meant = known.find(option => Reflect.get(options, option) === undefined && isMisspelling(name, option));
   if (meant) throw new TypeError(`${call} has no option '${name}': did you mean '${meant}'?`);

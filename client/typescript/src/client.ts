@@ -2,7 +2,7 @@
 
 import { randomUUID } from 'node:crypto';
 
-import { checkOptions, checkOptionsOfDelete, refuseMisplaced } from './arguments.js';
+import { checkOptions, checkOptionsOfDelete, refuseMisplaced, refuseNonObjects } from './arguments.js';
 import type { BranchJson, Integer, PageJson } from './documents.js';
 import { ConditionFailed, NotHeld } from './errors.js';
 import { below, bounds, keyBytes, toKey, type Data, type Keys, type Range } from './keys.js';
@@ -11,6 +11,7 @@ import { leaderOf, Lock, type Leader } from './lock.js';
 import { Mirror } from './mirror.js';
 import type {
   CallOptions,
+  Guard,
   ListOptions,
   LockOptions,
   ReadOptions,
@@ -141,8 +142,10 @@ export class Client implements AsyncDisposable {
     }
     // The caller can reuse its arrays before a later attempt.
     const txn = { compare: [...when], then: [...then], else: [...(otherwise ?? [])] };
+    refuseNonObjects('when', txn.compare, "Check.value(key, '=', value)");
+    refuseNonObjects('then and otherwise', [...txn.then, ...txn.else], 'Op.put(key, value)');
     const writes = [...txn.then, ...txn.else].some(op => !('get' in op.toJSON()));
-    const isHeld = guard && Check.createRevision({ key: guard.key }, '=', BigInt(guard.revision));
+    const isHeld = guard && checkOf(guard);
     const answer = await this.#transport.call<BranchJson & { revision: Integer }>({
       method: 'POST',
       path: '/v1/txn',
@@ -276,6 +279,14 @@ function listQuery(keys: Keys, { reverse, keysOnly, revision, agoMs, stale }: Li
   // A listing has no parameter for one key.
   const range = key ? { from: key, to: Buffer.concat([key, Buffer.of(0)]) } : fields;
   return { ...range, reverse, keys_only: keysOnly, revision, ago, consistency: stale ? 'stale' : undefined };
+}
+
+/** Returns the check that the lock of a token is still held. */
+function checkOf({ key, revision }: Guard): Check {
+  if (key === undefined || !/^\d+$/.test(String(revision))) {
+    throw new TypeError('guard must be a token, with a key and a revision: pass lock.token');
+  }
+  return Check.createRevision({ key }, '=', BigInt(revision));
 }
 
 function queueOf(name: Data): string {

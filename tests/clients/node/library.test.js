@@ -205,6 +205,14 @@ test('a mirror that has ended does not look fresh', async () => {
   assert.deepEqual(mirrors.map(mirror => mirror.ageMs), [Infinity, Infinity, Infinity]);
 });
 
+test('a wrong guard or condition names its cure', async () => {
+  const [key, lock] = [`${newPrefix()}a`, await client.lock(newPrefix(), { ttlMs })];
+  await assert.rejects(client.set(key, '', { guard: lock }), { name: 'TypeError', message: /lock\.token/ });
+  const transaction = { when: [false], then: [Op.put(key, '')] };
+  await assert.rejects(client.transact(transaction), { name: 'TypeError', message: /Check\.value/ });
+  assert.equal(await client.get(key), undefined);
+});
+
 test('a lost lock is logged, and a released one is not', async t => {
   const warn = t.mock.method(globalThis.console, 'warn', () => undefined);
   await (await client.lock(newPrefix(), { ttlMs })).release();

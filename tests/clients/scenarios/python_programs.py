@@ -149,6 +149,19 @@ asyncio.run(main())"""
 
 
 @Scenario(ONCE)
+async def a_wrong_guard_or_condition_names_its_cure(t: Trial) -> None:
+    source = """
+with client.lock(P + "lock", ttl=3600) as lock:
+    for mistake, cure in [({"guard": lock}, "lock.token"), ({"when": [False]}, "Check.value")]:
+        try:
+            client.transact(then=[raftkv.Op.put(P + "a", "")], **mistake)
+        except TypeError as error:
+            print(cure in str(error))"""
+    await prints(t, source, "True", "True")
+    assert await t.read() == {}
+
+
+@Scenario(ONCE)
 async def a_lost_lease_is_logged_without_any_setup(t: Trial) -> None:
     source = """
 with client.lock(P + "lock", ttl=3600) as lock:
