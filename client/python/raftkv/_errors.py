@@ -1,4 +1,4 @@
-"""The errors of calls. Invalid arguments and settings raise `ValueError` or `TypeError` instead."""
+"""The errors of calls. An invalid argument that the library notices raises `ValueError` or `TypeError` instead."""
 
 import logging
 

@@ -45,7 +45,8 @@ def positive_seconds(name: str, seconds: float) -> float:
 def endpoints_of(endpoints: str | Sequence[str] | None) -> list[str]:
     if endpoints is None:
         endpoints = _variable("ENDPOINTS") or LOCAL_NODES
-    urls = [url.strip().rstrip("/") for url in (endpoints.split(",") if isinstance(endpoints, str) else endpoints)]
+    given = endpoints.split(",") if isinstance(endpoints, str) else endpoints
+    urls = [_stripped("an endpoint", url).rstrip("/") for url in given]
     if not urls:
         raise ValueError("the list of endpoints is empty: name at least one, such as http://localhost:8080")
     if any("@" in url for url in urls):
@@ -56,6 +57,12 @@ def endpoints_of(endpoints: str | Sequence[str] | None) -> list[str]:
                 f"the endpoint {url!r} is no URL: name the HTTP port of a node, as in http://localhost:8080"
             )
     return list(dict.fromkeys(urls))
+
+
+def _stripped(name: str, text: object) -> str:
+    if not isinstance(text, str):
+        raise TypeError(f"{name} must be a str, not {type(text).__name__}: convert the argument")
+    return text.strip()
 
 
 def _is_url(url: str) -> bool:
@@ -111,7 +118,7 @@ def _is_loopback(url: str) -> bool:
 
 
 def _bearer(token: str) -> str:
-    if not re.fullmatch("[!-~]+", token := token.strip()):
+    if not re.fullmatch("[!-~]+", token := _stripped("the token", token)):
         raise ValueError("the token is empty or has invalid characters: use the output of `kvctl token issue`")
     return f"Bearer {token}"
 

@@ -1,4 +1,4 @@
-// The errors of calls. Invalid arguments and settings throw a `TypeError` instead.
+// The errors of calls. An invalid argument that the library notices throws a `TypeError` instead.
 
 import { types } from 'node:util';
 

@@ -162,6 +162,22 @@ with client.lock(P + "lock", ttl=3600) as lock:
 
 
 @Scenario(ONCE)
+async def invalid_arguments_raise_the_errors_of_the_manual(t: Trial) -> None:
+    source = """
+for mistake in [
+    lambda: raftkv.Client([("localhost", 8080)]),
+    lambda: raftkv.Client("http://localhost:8080", token=object()),
+    lambda: client.get(P, ago=float("inf")),
+    lambda: client.set(P, "", ttl=-1),
+]:
+    try:
+        mistake()
+    except Exception as error:
+        print(getattr(error, "code", type(error).__name__))"""
+    await prints(t, source, "TypeError", "TypeError", "ValueError", "bad_request")
+
+
+@Scenario(ONCE)
 async def a_lost_lease_is_logged_without_any_setup(t: Trial) -> None:
     source = """
 with client.lock(P + "lock", ttl=3600) as lock:

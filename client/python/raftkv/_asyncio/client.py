@@ -1,5 +1,6 @@
 """The calls of the client."""
 
+import math
 import os
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from typing import Any, Self
@@ -265,6 +266,8 @@ class AsyncClient:
 
 
 def _state(revision: int | None, ago: float | None, stale: bool) -> Json:
+    if ago is not None and not math.isfinite(ago):
+        raise ValueError(f"ago must be a finite number of seconds, not {ago}")
     milliseconds = None if ago is None else f"{round(ago * 1000)}ms"
     return {"revision": revision, "ago": milliseconds, "consistency": "stale" if stale else None}
 

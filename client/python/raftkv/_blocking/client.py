@@ -1,6 +1,7 @@
 # Generated from _asyncio/client.py by generate_blocking.py. Edit that file instead.
 """The calls of the client."""
 
+import math
 import os
 from collections.abc import Generator, Iterable, Sequence
 from typing import Any, Self
@@ -262,6 +263,8 @@ class Client:
 
 
 def _state(revision: int | None, ago: float | None, stale: bool) -> Json:
+    if ago is not None and not math.isfinite(ago):
+        raise ValueError(f"ago must be a finite number of seconds, not {ago}")
     milliseconds = None if ago is None else f"{round(ago * 1000)}ms"
     return {"revision": revision, "ago": milliseconds, "consistency": "stale" if stale else None}
 
