@@ -41,6 +41,8 @@ const LAYERS: &[&[&str]] = &[
     &["log", "store"],
     &["identity_file"],
     &["answer_size", "client", "disk", "membership", "shares"],
+    // Both crates have such a module.
+    &["system"],
 ];
 
 /// Files outside of the layers: the roots of library and program, and these tests.

@@ -21,6 +21,7 @@ mod queues;
 mod runtime;
 mod startup;
 mod sync;
+mod system;
 mod transport;
 mod workers;
 

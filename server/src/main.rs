@@ -9,12 +9,13 @@ use raftkv_server::{
     name_log_lines, run_command, run_describe, run_etcd, run_invocation, run_recover_with, run_restore_with,
     run_resume,
 };
-use tikv_jemallocator::Jemalloc;
 
 /// Threads free memory that others have allocated, a memtable at a time. This allocator returns it to the
-/// system without using more CPU time than others (`bench/README.md`).
+/// system without using more CPU time than others (`bench/README.md`). Its settings need a background
+/// thread, which it lacks on macOS.
+#[cfg(target_os = "linux")]
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 const USAGE: u8 = 2;
 

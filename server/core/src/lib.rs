@@ -24,4 +24,6 @@ pub mod replica;
 pub mod rights;
 pub mod shares;
 pub mod store;
+#[doc(hidden)]
+pub mod system;
 pub mod watch;

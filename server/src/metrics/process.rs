@@ -5,6 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use crate::logging::dropped_log_lines;
+use crate::system::in_proc;
 
 /// Statistics of this process. Values that the system does not provide are left out.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -25,7 +26,7 @@ pub(super) struct Process {
 impl Process {
     /// Reads the current values.
     pub(super) fn look() -> Process {
-        let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        let status = read_proc("self/status").unwrap_or_default();
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         Process {
             cpu: cpu_time(),
@@ -33,9 +34,7 @@ impl Process {
             resident_bytes: field(&status, "VmRSS:").map(|kib| kib * 1024),
             virtual_bytes: field(&status, "VmSize:").map(|kib| kib * 1024),
             threads: field(&status, "Threads:"),
-            open_files: fs::read_dir("/proc/self/fd")
-                .ok()
-                .map(|files| files.count() as u64),
+            open_files: list_proc("self/fd").map(|files| files.count() as u64),
             most_open_files: limit.current,
             dropped_log_lines: dropped_log_lines(),
             started_s: started_s(),
@@ -43,10 +42,18 @@ impl Process {
     }
 }
 
+fn read_proc(name: &str) -> Option<String> {
+    fs::read_to_string(in_proc(name)?).ok()
+}
+
+fn list_proc(name: &str) -> Option<fs::ReadDir> {
+    fs::read_dir(in_proc(name)?).ok()
+}
+
 /// Computes the start of the process, which the kernel gives in ticks since boot.
 fn started_s() -> Option<f64> {
-    let machine = fs::read_to_string("/proc/stat").ok()?;
-    let process = fs::read_to_string("/proc/self/stat").ok()?;
+    let machine = read_proc("stat")?;
+    let process = read_proc("self/stat")?;
     let began: u64 = field(&machine, "btime ")?;
     // The program's name may contain any characters. The text after it begins with the third field.
     let (_, fields) = process.rsplit_once(')')?;
@@ -56,7 +63,7 @@ fn started_s() -> Option<f64> {
 
 fn thread_cpu_s() -> BTreeMap<String, f64> {
     let mut sums = BTreeMap::<String, u64>::new();
-    for thread in fs::read_dir("/proc/self/task").into_iter().flatten().flatten() {
+    for thread in list_proc("self/task").into_iter().flatten().flatten() {
         // The thread may have ended.
         let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();
         if let Some((name, ticks)) = name_and_ticks(&stat) {

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use raftkv_raft::Time;
-use rustix::time::{ClockId, clock_gettime};
+
+use crate::system;
 
 /// Monotonic clock in microseconds since the start of the server. It also counts the time while the machine
 /// sleeps, because a leader must not rely on a lease that has expired meanwhile.
@@ -30,10 +31,8 @@ const LEAST_SLEEP: Duration = Duration::from_millis(1);
 
 impl Reading {
     fn now() -> Reading {
-        let since_boot = clock_gettime(ClockId::Boottime);
         Reading {
-            // The seconds are never negative, and the nanoseconds below one second.
-            since_boot: Duration::new(since_boot.tv_sec.unsigned_abs(), since_boot.tv_nsec as u32),
+            since_boot: system::time_since_boot(),
             instant: Instant::now(),
         }
     }
@@ -145,7 +144,9 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn the_clock_is_the_one_that_counts_sleep() {
+        use rustix::time::{ClockId, clock_gettime};
         let read = || {
             let now = clock_gettime(ClockId::Boottime);
             Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec as u32)

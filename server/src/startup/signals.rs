@@ -81,15 +81,12 @@ fn is_another_wish(first: Option<Instant>, now: Instant) -> bool {
 
 /// Was this process started with SIGHUP ignored (`nohup`)? A handler would cancel that.
 fn is_hangup_ignored() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    is_first_signal_ignored(&status)
-}
-
-/// SIGHUP is signal 1, so its bit is the lowest.
-fn is_first_signal_ignored(status: &str) -> bool {
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 1)
+    // SAFETY: zeros are a valid `sigaction`. Without a new action, the call only writes the present one to it.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(libc::SIGHUP, std::ptr::null(), &raw mut action) == 0
+            && action.sa_sigaction == libc::SIG_IGN
+    }
 }
 
 /// Waits for the end of standard input if `is_watched`, and otherwise for ever.
@@ -120,16 +117,5 @@ mod tests {
         assert!(!is_another_wish(Some(first), first));
         assert!(!is_another_wish(Some(first), first + Duration::from_millis(999)));
         assert!(is_another_wish(Some(first), first + ONE_WISH));
-    }
-
-    #[test]
-    fn an_ignored_hangup_is_seen() {
-        assert!(is_first_signal_ignored(
-            "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\n"
-        ));
-        assert!(!is_first_signal_ignored(
-            "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001000\n"
-        ));
-        assert!(!is_first_signal_ignored(""));
     }
 }

@@ -100,7 +100,7 @@ impl Dialer {
             let tcp = addresses.race(TcpStream::connect).await?;
             let resolved = *accepted_at.insert(tcp.peer_addr()?);
             socket::configure(&tcp)?;
-            socket::expect_reader(&tcp, self.context.bounds.node_silence)?;
+            crate::system::expect_reader(&tcp, self.context.bounds.node_silence)?;
             let trust = Trust::begin(self.context.tls.as_ref());
             let stream = match &self.context.tls {
                 None => Stream::from(tcp),

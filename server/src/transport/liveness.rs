@@ -5,10 +5,11 @@
 //! client's machine still acknowledges anything.
 
 use std::io;
-use std::os::fd::AsRawFd;
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+
+use crate::system::Delivery;
 
 /// Interval of the checks while data is undelivered.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -22,36 +23,7 @@ const ROUND_TRIP_MS: u32 = 1000;
 /// Unanswered probes of a closed window after which a client counts as gone. They are up to two minutes apart.
 const PROBES: u8 = 3;
 
-/// What the kernel knows about the data that was written to a socket.
-#[derive(Clone, Copy, Debug, Default)]
-struct Delivery {
-    is_pending: bool,
-    since_acknowledged_ms: u32,
-    since_sent_ms: u32,
-    unanswered_probes: u8,
-}
-
 impl Delivery {
-    fn of(stream: &TcpStream) -> io::Result<Delivery> {
-        let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
-        // SAFETY: `tcp_info` consists of integers, and the kernel writes at most `length` bytes to it.
-        let (status, info) = unsafe {
-            let mut info: libc::tcp_info = std::mem::zeroed();
-            let (socket, place) = (stream.as_raw_fd(), (&raw mut info).cast());
-            let status = libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, place, &raw mut length);
-            (status, info)
-        };
-        if status != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        Ok(Delivery {
-            is_pending: info.tcpi_unacked > 0 || info.tcpi_notsent_bytes > 0,
-            since_acknowledged_ms: info.tcpi_last_ack_recv,
-            since_sent_ms: info.tcpi_last_data_sent,
-            unanswered_probes: info.tcpi_probes,
-        })
-    }
-
     /// Silence alone proves nothing, because the kernel probes a closed window ever more rarely.
     fn is_client_gone(self) -> bool {
         // The kernel measures both times in ticks, so equal ones can differ a little.

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::sync::AtomicUsize;
+use crate::system;
 
 /// Minimum number of clients' connections, even if the limit is lower than any node needs.
 const LEAST_FOR_CLIENTS: usize = 16;
@@ -41,7 +42,7 @@ fn for_node(limit: usize) -> usize {
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
-        current: limit.maximum,
+        current: system::most_open_files(),
         maximum: limit.maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
@@ -51,7 +52,7 @@ pub(crate) fn raise_limit() {
 
 /// Number of files up to which history can exceed its default limits, after [`raise_limit`]; `None`: any.
 pub(crate) fn for_history() -> Option<u64> {
-    let limit = getrlimit(Resource::Nofile).maximum?;
+    let limit = system::most_open_files()?;
     Some(for_node(usize::try_from(limit).ok()?) as u64 / 2)
 }
 

@@ -39,17 +39,6 @@ pub(crate) fn configure(stream: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// Ends the connection if the other side acknowledges no data for this time. Only Linux supports this.
-#[cfg_attr(
-    not(target_os = "linux"),
-    expect(unused_variables, reason = "only Linux has this option")
-)]
-pub(crate) fn expect_reader(stream: &TcpStream, timeout: Duration) -> io::Result<()> {
-    #[cfg(target_os = "linux")]
-    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(timeout))?;
-    Ok(())
-}
-
 /// Result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Read {

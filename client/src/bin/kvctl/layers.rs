@@ -13,6 +13,7 @@ const LAYERS: &[&str] = &[
     "input",
     "output",
     "outcome",
+    "system",
 ];
 
 /// Files outside of the layers: the root of the program, and this test.

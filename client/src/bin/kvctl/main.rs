@@ -9,6 +9,7 @@ mod layers;
 mod outcome;
 mod output;
 mod running;
+mod system;
 
 use std::process::ExitCode;
 

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use thiserror::Error;
 
 use super::aligned::is_aligned;
 use super::{Anchor, Disk, DiskFile, Folders, crash, hang};
+use crate::system;
 
 /// File that a server locks while it uses the directory. It contains the process id, for the error message of
 /// a second server, and `RUNNING`; after a graceful shutdown it is empty. Version 0.1.0 writes only the
@@ -329,11 +330,9 @@ const DIRECT_BLOCK_BYTES: usize = 512;
 
 impl RealFile {
     fn new(file: File, path: &Path) -> RealFile {
-        let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
-        let direct = OpenOptions::new().write(true).custom_flags(flags).open(path);
         RealFile {
             file,
-            direct: direct.ok(),
+            direct: system::open_for_direct_writes(path),
         }
     }
 
@@ -382,10 +381,8 @@ impl DiskFile for RealFile {
             return written;
         }
         self.file.write_all_at(bytes, offset)?;
-        // On Linux this hint starts the writing of these dirty pages. So a later sync has little left to do,
-        // and syncs of other files meanwhile do not wait for them.
-        let length = std::num::NonZeroU64::new(bytes.len() as u64);
-        let _hint = rustix::fs::fadvise(&self.file, offset, length, rustix::fs::Advice::DontNeed);
+        // A later sync then has little left to do, and syncs of other files meanwhile do not wait for these pages.
+        system::start_writeback(&self.file, offset, bytes.len() as u64);
         Ok(())
     }
 }

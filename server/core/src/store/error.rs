@@ -53,14 +53,9 @@ const CHANGING_TABLES: &str = "changing its list of tables";
 /// `what` in [`StoreError::Engine`] if a full disk has caused that.
 const DISK_FULL: &str = "the disk is full";
 
-/// Returns whether the file system has found wrong data or metadata. ext4 and XFS report that with these numbers.
+/// Returns whether the file system has found wrong data or metadata.
 pub(super) fn is_corrupt(error: &io::Error) -> bool {
-    let errno = Errno::from_io_error(error);
-    #[cfg(target_os = "linux")]
-    if errno == Some(Errno::UCLEAN) {
-        return true;
-    }
-    errno == Some(Errno::BADMSG)
+    Errno::from_io_error(error).is_some_and(|errno| crate::system::CORRUPTION_ERRORS.contains(&errno))
 }
 
 /// Returns whether the disk or the file system itself has failed, not a limit or a permission.

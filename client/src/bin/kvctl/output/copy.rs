@@ -70,7 +70,7 @@ impl Destination {
             return File::options().write(true).open(path).map(Destination::Special);
         }
         // The temporary file is readable by its owner only, because it contains the stored data.
-        if let Some(file) = nameless::create(directory_of(path)) {
+        if let Some(file) = crate::system::create_nameless(directory_of(path)) {
             return Ok(Destination::File(file, None));
         }
         let (file, name) = beside(path, |builder| builder.tempfile_in(directory_of(path)))?.into_parts();
@@ -123,43 +123,6 @@ impl<W: Write> Sink<W> {
     }
 }
 
-#[cfg(target_os = "linux")]
-mod nameless {
-    use std::fs::File;
-    use std::os::fd::AsRawFd;
-    use std::path::{Path, PathBuf};
-
-    use rustix::fs::{AtFlags, CWD, Mode, OFlags, linkat, open};
-
-    fn in_proc(file: &File) -> PathBuf {
-        format!("/proc/self/fd/{}", file.as_raw_fd()).into()
-    }
-
-    /// Creates a file that can get its name later; `None` if the file system cannot.
-    pub(super) fn create(directory: &Path) -> Option<File> {
-        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        let file = open(directory, flags, Mode::RUSR | Mode::WUSR).ok();
-        file.map(File::from).filter(|file| in_proc(file).exists())
-    }
-
-    pub(super) fn link(file: &File, path: &Path) -> std::io::Result<()> {
-        Ok(linkat(CWD, in_proc(file), CWD, path, AtFlags::SYMLINK_FOLLOW)?)
-    }
-}
-
-#[cfg(not(target_os = "linux"))]
-mod nameless {
-    use super::{File, Path, io};
-
-    pub(super) fn create(_: &Path) -> Option<File> {
-        None
-    }
-
-    pub(super) fn link(_: &File, _: &Path) -> io::Result<()> {
-        Err(io::ErrorKind::Unsupported.into())
-    }
-}
-
 /// Calls `create` with the pattern of temporary names for `path`.
 fn beside<T>(path: &Path, create: impl FnOnce(&tempfile::Builder<'_, '_>) -> T) -> T {
     let mut name = path.file_name().unwrap_or_default().to_owned();
@@ -169,7 +132,7 @@ fn beside<T>(path: &Path, create: impl FnOnce(&tempfile::Builder<'_, '_>) -> T) 
 
 fn replace(path: &Path, file: &File, name: Option<TempPath>) -> io::Result<()> {
     file.sync_all()?;
-    let link = |name: &Path| nameless::link(file, name);
+    let link = |name: &Path| crate::system::link_nameless(file, name);
     let name = match name {
         Some(name) => name,
         None => beside(path, |builder| builder.make_in(directory_of(path), link))?.into_temp_path(),

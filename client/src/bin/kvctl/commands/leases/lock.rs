@@ -126,7 +126,7 @@ impl Lock {
 fn owner() -> String {
     let user = ["USER", "LOGNAME", "USERNAME"].map(std::env::var);
     let host = ["HOSTNAME", "COMPUTERNAME"].map(std::env::var);
-    let kernel_host = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+    let kernel_host = crate::system::host_name();
     let part =
         |word, name: Option<String>| name.map_or(String::new(), |name| format!(" {word} {}", name.trim()));
     let user = part("of", user.into_iter().flatten().next());
