@@ -36,7 +36,7 @@ permissions_apply() {
 need_etcd
 cached etcdctl-3.4 from_debian etcd-client
 need_certificates
-"$RAFTKV_BIN_DIR/kvctl" token create alice >"$work/token" 2>"$work/token.log"
+"$RAFTKV_BIN_DIR/kvctl" token for-access-file alice >"$work/token" 2>"$work/token.log"
 token=$(head -n 1 "$work/token")
 printf '%s\n' 'admin admin' 'alice read,write app/' "$(tail -n 1 "$work/token")" >"$work/access"
 server_flags=(--access "$work/access" --tls-client-certificates optional)

@@ -94,8 +94,8 @@ users_survive_the_leader_and_a_lost_root_password() {
 
 an_imported_access_file_keeps_its_tokens_and_rights() {
     local ops app
-    mapfile -t ops < <(kvctl token create ops)
-    mapfile -t app < <(kvctl token create app)
+    mapfile -t ops < <(kvctl token for-access-file ops)
+    mapfile -t app < <(kvctl token for-access-file app)
     printf '%s\n' 'ops admin' 'app read,write app/' '* read public/' "${ops[1]}" "${app[1]}" >"$work/access"
     start_cluster raftkv 1 single
     stop single1

@@ -158,7 +158,9 @@ fn token<'a>(
     let described = |error: TokenError| error.to_string();
     let hash = words.next().unwrap_or_default().parse().map_err(described)?;
     if hash == TokenHash::of(b"") {
-        return Err("this is the hash of an empty token: create one with `kvctl token create`".to_owned());
+        return Err(
+            "this is the hash of an empty token: create one with `kvctl token for-access-file`".to_owned(),
+        );
     }
     let expires = match words.next().map(|word| word.strip_prefix("expires=")) {
         None => None,

@@ -146,7 +146,7 @@ pub struct TlsFlags {
 
     /// File with permissions, as an alternative to the users of the cluster (`kvctl auth setup`), which replace
     /// it once they are enabled. It has lines such as `alice read,write app/ shared/` or `ops admin`, and those
-    /// from `kvctl token create`. Each node checks the file for changes every second; use the same file on all
+    /// from `kvctl token for-access-file`. Each node checks the file for changes every second; use the same file on all
     /// nodes.
     #[arg(long, value_name = "FILE")]
     pub access: Option<PathBuf>,

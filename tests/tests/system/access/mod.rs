@@ -239,7 +239,10 @@ fn a_token_from_kvctl_works_over_tls_beside_certificates() {
     let certificates = Certificates::make(&cluster.directory().join("certificates"));
     let ports = cluster.native_ports();
     let kvctl = |who, arguments: &[&str]| certificates.kvctl(&ports, who, arguments);
-    let created = ok(kvctl(None, &["token", "create", "alice", "--expires", "1d"]));
+    let created = ok(kvctl(
+        None,
+        &["token", "for-access-file", "alice", "--expires", "1d"],
+    ));
     let (token, line) = created.split_once('\n').expect("two lines");
     assert!(!line.contains(token) && line.contains(" expires="), "{line}");
     write(cluster.directory(), &format!("{WHO_MAY}{line}"));

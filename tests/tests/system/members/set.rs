@@ -75,7 +75,7 @@ fn a_file_with_only_root_keeps_clients_out_and_can_stay() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &["--access", "access"]);
     let file = cluster.directory().join("access");
     let kvctl = cluster.kvctl();
-    let created = ok(run(&kvctl, "token create root"));
+    let created = ok(run(&kvctl, "token for-access-file root"));
     let (token, line) = created.split_once('\n').expect("two lines");
     std::fs::write(&file, format!("root admin\n{line}")).expect("written");
     cluster.start_all();

@@ -87,6 +87,6 @@ mod tests {
             }
         }
         mentions.sort();
-        assert_eq!(mentions, ["kvctl auth import", "kvctl token create"]);
+        assert_eq!(mentions, ["kvctl auth import", "kvctl token for-access-file"]);
     }
 }

@@ -1,5 +1,7 @@
 //! `kvctl quota`
 
+use std::io::{self, IsTerminal};
+
 use clap::{Args, Subcommand};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use raftkv_client::{Client, Error, LeaseId};
@@ -34,7 +36,7 @@ pub(crate) struct QuotaArguments {
 enum Action {
     /// Print the numbers of leases, sessions and idempotency keys of each user
     ///
-    /// The table and JSON also have the disk space of its answers that are stored for retries, and the memory of the
+    /// A terminal gets the table. The table and JSON also have the disk space of its answers that are stored for retries, and the memory of the
     /// keys of its leases. The user with the most comes first. The row - has the rest, such as those of anonymous clients.
     List,
     /// Revoke all leases of a user, which deletes their keys, close its sessions, and drop its idempotency keys
@@ -74,6 +76,11 @@ fn owner_of(label: &str) -> Owner {
 }
 
 fn print(format: Format, holdings: &[(Holding, Option<Occupied>)]) -> Result<Outcome, Trouble> {
+    let format = match format {
+        // Three bare numbers tell a person nothing.
+        Format::Text if io::stdout().is_terminal() => Format::Table,
+        _ => format,
+    };
     let sizes = |space: &Option<Occupied>| {
         [
             space.map(|space| space.answer_bytes),

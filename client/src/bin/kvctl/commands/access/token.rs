@@ -51,26 +51,39 @@ enum Action {
         lockout: Lockout,
     },
     /// Print a random token and its line, only for nodes with a file of --access. No server is contacted
-    Create {
-        /// Name of the client in the file of --access
-        #[arg(value_parser = parse_name)]
-        name: String,
-        /// Validity such as 12h or 90d, or its end such as 2030-01-31T12:00:00Z. Default: unlimited
-        #[arg(long, value_name = "WHEN", value_parser = parse_expiry)]
-        expires: Option<Expiry>,
-    },
+    ForAccessFile(FileToken),
+    /// Former name of for-access-file
+    #[command(hide = true)]
+    Create(FileToken),
+}
+
+#[derive(Args, Debug)]
+struct FileToken {
+    /// Name of the client in the file
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Validity such as 12h or 90d, or its end such as 2030-01-31T12:00:00Z. Default: unlimited
+    #[arg(long, value_name = "WHEN", value_parser = parse_expiry)]
+    expires: Option<Expiry>,
 }
 
 impl TokenArguments {
     /// Reports whether the command contacts no server.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self.action, Action::Create { .. })
+        matches!(self.action, Action::ForAccessFile(_) | Action::Create(_))
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let auth = || options.client().map(|client| client.auth());
         match &self.action {
-            Action::Create { name, expires } => create(options, name, *expires),
+            Action::ForAccessFile(FileToken { name, expires }) => create(options, name, *expires),
+            Action::Create(FileToken { name, expires }) => {
+                eprintln!(
+                    "kvctl: the cluster does not know this token, which is only for a file of --access. The command \
+                     is now named `token for-access-file`. For a user of the cluster, run: kvctl token issue {name}"
+                );
+                create(options, name, *expires)
+            }
             Action::Issue {
                 holder,
                 name,
