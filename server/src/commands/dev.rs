@@ -16,7 +16,7 @@ use crate::error::ServerError;
 use crate::logging::{tell, write_error};
 use crate::startup::{StopSignals, etcd_data, systemd};
 
-/// Time limit for the startup. The log lines of a cluster that is not ready by then show the reason.
+/// Time limit for the startup. A cluster that is not ready by then gets a note, and more time.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval between checks whether the cluster is ready.
@@ -59,7 +59,7 @@ pub(super) fn run_dev(flags: &DevFlags, log: &LogFlags) -> Result<(), ServerErro
     for (place, node) in nodes.iter_mut().enumerate() {
         node.relay_log(place, events.clone())?;
     }
-    let outcome = wait_until_ready(&nodes, &happened).unwrap_or_else(|| watch(&mut nodes, &happened));
+    let outcome = wait_until_ready(&nodes, &plan, &happened).unwrap_or_else(|| watch(&mut nodes, &happened));
     for node in &mut nodes {
         node.lifeline = None;
     }
@@ -72,14 +72,17 @@ pub(super) fn run_dev(flags: &DevFlags, log: &LogFlags) -> Result<(), ServerErro
 
 /// Waits until the cluster is ready and prints how to use it. Returns `Some` if the cluster must be stopped
 /// instead.
-fn wait_until_ready(nodes: &[DevNode], happened: &Receiver<DevEvent>) -> Option<Result<(), ServerError>> {
-    let until = Instant::now() + READY_TIMEOUT;
+fn wait_until_ready(
+    nodes: &[DevNode],
+    plan: &DevPlan,
+    happened: &Receiver<DevEvent>,
+) -> Option<Result<(), ServerError>> {
+    let mut until = Some(Instant::now() + READY_TIMEOUT);
     while !nodes.iter().all(DevNode::is_ready) {
-        if Instant::now() > until {
+        if until.take_if(|until| Instant::now() > *until).is_some() {
             tell(format_args!(
-                "The cluster is not ready yet; the lines above show the reason."
+                "The cluster is not ready yet; with --verbose, the logs of its nodes show the reason."
             ));
-            return None;
         }
         match happened.recv_timeout(READY_PAUSE) {
             Ok(DevEvent::Interrupted) => return Some(Ok(())),
@@ -92,11 +95,11 @@ fn wait_until_ready(nodes: &[DevNode], happened: &Receiver<DevEvent>) -> Option<
             Err(RecvTimeoutError::Disconnected) => return Some(Ok(())),
         }
     }
-    introduce(nodes);
+    introduce(nodes, plan);
     None
 }
 
-fn introduce(nodes: &[DevNode]) {
+fn introduce(nodes: &[DevNode], plan: &DevPlan) {
     tell(format_args!(
         "The cluster is ready. Clients can send any request to any node:"
     ));
@@ -117,6 +120,13 @@ fn introduce(nodes: &[DevNode]) {
             "  curl 'http://127.0.0.1:{}/get?key=greeting'",
             last.http
         ));
+    }
+    if !plan.has_usual_ports() {
+        let urls = Vec::from_iter(nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.http)));
+        tell(format_args!(
+            "These are not the default ports, so kvctl and the libraries need this variable:"
+        ));
+        tell(format_args!("  export KVCTL_ENDPOINTS={}", urls.join(",")));
     }
     tell(format_args!("Press Ctrl-C to stop the cluster."));
 }

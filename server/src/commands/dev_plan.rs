@@ -7,6 +7,7 @@ use std::path::Path;
 use crate::config::DevFlags;
 use crate::error::ServerError;
 use crate::log::is_segment;
+use crate::system;
 
 /// Number of nodes in a new local cluster.
 const USUAL_NODES: u16 = 3;
@@ -44,6 +45,11 @@ impl DevPlan {
             first_port,
             first_http_port,
         })
+    }
+
+    /// Returns whether clients find the cluster without a setting.
+    pub(super) fn has_usual_ports(&self) -> bool {
+        (self.first_port, self.first_http_port) == (USUAL_PORT, USUAL_HTTP_PORT)
     }
 
     pub(super) fn native_port(&self, number: u16) -> u16 {
@@ -101,7 +107,7 @@ fn ports(
 }
 
 fn is_free(port: u16) -> bool {
-    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() && !system::would_hide_listener(port)
 }
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use clap_complete::Shell;
 use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
 use super::{
-    Config, ConfigError, EtcdSettings, HistoryFlags, LimitFlags, NodeTrustFlags, Proxies, RepairFlags, etcd,
-    help, small_volume,
+    Config, ConfigError, EtcdSettings, HistoryFlags, LimitFlags, LogLevel, NodeTrustFlags, Proxies,
+    RepairFlags, etcd, help, small_volume,
 };
 use crate::recovery::Succession;
 
@@ -25,6 +25,10 @@ const INSTALLED_FILE: &str = "/etc/raftkv/raftkv.toml";
 const CONFIG_HELP: &str = "\
 TOML file with settings, such as data-dir = \"/var/lib/raftkv\". Each flag is also an environment variable, \
 such as RAFTKV_DATA_DIR. A flag overrides a variable, and a variable overrides the file";
+
+/// Flag of `server dev`, which sets the log level of its nodes.
+const VERBOSE_FLAG: &str = "verbose";
+const VERBOSE_HELP: &str = "Show the log of each node. Default: only warnings and errors";
 
 /// Flag of `server restore`; see [`Invocation::key_files`].
 const KEY_FILE_FLAG: &str = "key-file";
@@ -166,6 +170,12 @@ impl Invocation {
         };
         // This hidden flag is no setting.
         flags.stop_with_input = typed.get_flag("stop_with_input");
+        if typed
+            .subcommand_matches("dev")
+            .is_some_and(|dev| !dev.get_flag(VERBOSE_FLAG))
+        {
+            flags.log.log_level = LogLevel::Warn;
+        }
         let recover = typed.subcommand_matches("recover");
         let supersedes = match typed.subcommand() {
             Some(("recover", recover)) => !recover.get_flag(DRILL_FLAG),
@@ -266,6 +276,7 @@ pub(crate) fn grammar(program: &'static str) -> clap::Command {
         .subcommand(clap::Command::new(RESUME).about(RESUME_ABOUT).arg(data_dir))
         .subcommand(etcd::grammar())
         .subcommands(describe.get_subcommands())
+        .mut_subcommand("dev", |dev| dev.arg(switch(VERBOSE_FLAG, VERBOSE_HELP)))
         .mut_subcommand("recover", |recover| recover.args([drill, salvage, with]))
         .mut_subcommand("restore", |restore| {
             restore.args([switch(SUPERSEDE_FLAG, SUPERSEDE_HELP), key_file])

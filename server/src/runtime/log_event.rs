@@ -27,6 +27,7 @@ pub(crate) struct LogEventWriter {
     state_bytes: u64,
     /// Reason of the last failed connection to each unreachable node.
     failures: BTreeMap<Address, String>,
+    is_stopping: bool,
 }
 
 /// Interval between lines about a missing leader. Pre-votes repeat several times a second.
@@ -54,6 +55,11 @@ impl LogEventWriter {
 
     pub(crate) fn know_failures(&mut self, failures: BTreeMap<Address, String>) {
         self.failures = failures;
+    }
+
+    /// From now on this node is meant to lose its leadership. It finds no successor if the whole cluster stops.
+    pub(crate) fn know_stop(&mut self) {
+        self.is_stopping = true;
     }
 
     pub(crate) fn backup_begun(&mut self, backup: SnapshotNumber, client: String) {
@@ -85,7 +91,7 @@ impl LogEventWriter {
                 info!(cluster = %membership.cluster, members = members.join(","), "the cluster is \
                      bootstrapped");
             }
-            LogEvent::Bootstrapped(cluster) => warn!(
+            LogEvent::Bootstrapped(cluster) => info!(
                 %cluster,
                 data_dir = %self.data_dir.display(),
                 "the data directory was empty, so a new cluster was created in it; if this node had data \
@@ -247,13 +253,17 @@ impl LogEventWriter {
             Transition::Campaign { term } => info!(term = term.0, "campaigning"),
             Transition::Elected { term, .. } => info!(term = term.0, "elected: this node is the leader"),
             Transition::SteppedDown { term, reason } => {
+                let is_intended = self.is_stopping || reason == StepDown::Transferred;
                 let reason = match reason {
                     StepDown::HigherTerm => "another node is a candidate or leader in a higher term",
                     StepDown::LostQuorum => "no majority answered within the election timeout",
                     StepDown::Transferred => "leadership was transferred on request",
                     StepDown::NotAVoter => "this node is no longer a voter in the cluster's configuration",
                 };
-                warn!(term = term.0, reason, "this node is no longer the leader");
+                match is_intended {
+                    true => info!(term = term.0, reason, "this node is no longer the leader"),
+                    false => warn!(term = term.0, reason, "this node is no longer the leader"),
+                }
             }
             Transition::Follows { term, leader } => match leader {
                 Some(leader) => info!(term = term.0, leader = self.name(leader.0), "following"),
@@ -262,6 +272,10 @@ impl LogEventWriter {
             Transition::TransferStarted { target } => {
                 info!(target_node = self.name(target.0), "transferring leadership");
             }
+            Transition::TransferAborted { target } if self.is_stopping => info!(
+                target_node = self.name(target.0),
+                "the node did not take over the leadership in time; it may be stopping too"
+            ),
             Transition::TransferAborted { target } => warn!(
                 target_node = self.name(target.0),
                 "the node did not take over the leadership in time: this node remains the leader"

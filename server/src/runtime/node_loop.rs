@@ -303,6 +303,7 @@ impl NodeLoop {
                 LoopEvent::Stop if self.shutdown_until.is_none() => {
                     tracing::info!("stopping: new requests are refused, pending ones are answered");
                     self.context.begin_stop();
+                    self.log_events.know_stop();
                     self.shutdown_until = Some(self.clock.now().after(shutdown_timeout));
                     self.inputs.push(Input::Shutdown);
                 }

@@ -119,10 +119,7 @@ fn member_on_an_empty_directory_serves_no_second_cluster() {
         .lines()
         .find(|line| line.contains("a new cluster was created"));
     let created = created.expect("a log line about it");
-    assert!(
-        created.contains("WARN") && created.contains(&*full_path.to_string_lossy()),
-        "{created}"
-    );
+    assert!(created.contains(&*full_path.to_string_lossy()), "{created}");
 
     // The original directory was moved, and is restored now.
     assert_eq!(first.stop(), Exit::Code(0));

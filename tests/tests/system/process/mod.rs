@@ -1,6 +1,7 @@
 //! Tests of the program itself: its output and its exit status.
 
 mod few_files;
+mod first_minute;
 mod product;
 mod service;
 mod settings_input;
