@@ -23,6 +23,7 @@ for prefix in package/usr archive; do
         check "$prefix: $program runs and has a manual page and completions" has_program $prefix $program
     done
     check "$prefix: the name etcd takes the flags of etcd" prints "etcd Version: 3.6" $prefix/lib/raftkv/etcd --version
+    check "$prefix: the licences of others are included" grep -q jemalloc/COPYING $prefix/share/doc/raftkv/THIRD-PARTY-LICENSES
     check "$prefix: no file conflicts with an installed etcd" test -z "$(find $prefix -name 'etcd*' -path '*/bin/*' -o -name 'etcd.1*')"
 done
 unit=lib/systemd/system/raftkv.service

@@ -14,7 +14,7 @@ if [[ -z "${IN_PRIVATE_NETWORK:-}" ]]; then
     if [[ ! -d "$target/base" ]]; then
         rm -rf --one-file-system "$target/partial"
         mkdir -p "$target"
-        unshare --mount debootstrap --variant=minbase --include=gcc,libc6-dev,make,ca-certificates \
+        unshare --mount debootstrap --variant=minbase --include=gcc,libc6-dev,make,ca-certificates,python3 \
             "${base##*-}" "$target/partial" >"$target/debootstrap.log"
         mv "$target/partial" "$target/base"
     fi
