@@ -4,6 +4,7 @@
 
 import { spawn, type ChildProcessByStdio } from 'node:child_process';
 import { existsSync, mkdtempSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import type { Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
@@ -16,7 +17,10 @@ import { parse } from './documents.js';
 import type { ClientOptions } from './settings.js';
 
 export interface NodeOptions {
-  /** The path of the server. Default: `raftkv` on the `PATH`, or else a `server` beside `kvctl`. */
+  /**
+   * The path of the server. Default: that of the package `raftkv-server`, or else `raftkv` on the `PATH`, or a `server`
+   * beside `kvctl`.
+   */
   program?: string;
   /** Further flags of the server, such as `['--history-seconds', '1']`. */
   flags?: string[];
@@ -73,7 +77,7 @@ export class TestNode implements AsyncDisposable {
 /** Starts an empty node, and waits until it serves requests. */
 export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   checkOptions('startNode', options, ['program', 'flags']);
-  const { program = findServer(), flags = [] } = options;
+  const { program = serverOfPackage() ?? findServer(), flags = [] } = options;
   const directory = mkdtempSync(join(tmpdir(), 'raftkv-'));
   // The settings of a real node must not make this one join its cluster.
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('RAFTKV_')));
@@ -95,13 +99,23 @@ export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   }
 }
 
+/** Looks in the project of the working directory, whose programs are on the `PATH` only in a script of npm. */
+function serverOfPackage(): string | undefined {
+  try {
+    const load = createRequire(join(process.cwd(), 'package.json'));
+    return (load('raftkv-server') as { programPath(name: string): string }).programPath('raftkv');
+  } catch {
+    return undefined;
+  }
+}
+
 /** A build from source names the program `server`. That name is common, so it counts only beside `kvctl`. */
 function findServer(): string {
   const folders = (process.env.PATH ?? '').split(delimiter).filter(Boolean);
   const built = folders.filter(folder => existsSync(join(folder, 'kvctl'))).map(folder => join(folder, 'server'));
   const program = [...folders.map(folder => join(folder, 'raftkv')), ...built].find(path => existsSync(path));
   if (program) return program;
-  throw new Error('the server `raftkv` is not on the PATH: install it, or name it in the option `program`');
+  throw new Error('the server `raftkv` is not on the PATH: install raftkv-server, or set the option `program`');
 }
 
 /** Reads the log of the node, which names the port that the system has chosen. */

@@ -1,5 +1,6 @@
 """Starts and removes the process of a node."""
 
+import importlib.metadata
 import json
 import os
 import shutil
@@ -28,8 +29,8 @@ class Node:
     def __init__(self, *, program: File | None = None, flags: Sequence[str] = ()) -> None:
         """Starts the node, and waits until it serves.
 
-        `program` is the server: by default `raftkv` on the `PATH`, or else a `server` beside `kvctl`. `flags` are
-        further settings, such as `["--history-seconds", "1"]`.
+        `program` is the server: by default that of the package `raftkv-server`, or else `raftkv` on the `PATH`, or a
+        `server` beside `kvctl`. `flags` are further settings, such as `["--history-seconds", "1"]`.
         """
         command = [os.fspath(program or _find_server()), *FLAGS, *flags]
         directory = Path(tempfile.mkdtemp(prefix="raftkv-"))
@@ -72,12 +73,23 @@ class Node:
 
 
 def _find_server() -> str:
-    if program := shutil.which("raftkv"):
+    if program := _server_of_package() or shutil.which("raftkv"):
         return program
     # A build from source names the program `server`. That name is common, so it counts only beside `kvctl`.
     if (kvctl := shutil.which("kvctl")) and (program := shutil.which("server", path=os.path.dirname(kvctl))):
         return program
-    raise FileNotFoundError("the server `raftkv` is not on the PATH: install it, or add its directory to the PATH")
+    raise FileNotFoundError(
+        "the server `raftkv` is not on the PATH: install the package raftkv-server, or add its directory to the PATH"
+    )
+
+
+def _server_of_package() -> str | None:
+    """The scripts of a virtual environment are on the `PATH` only if it is activated."""
+    with suppress(importlib.metadata.PackageNotFoundError):
+        for file in importlib.metadata.files("raftkv-server") or ():
+            if file.name == "raftkv":
+                return shutil.which(str(file.locate()))
+    return None
 
 
 def _url_when_serving(process: subprocess.Popen[bytes], log: Path) -> str:
