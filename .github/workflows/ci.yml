@@ -32,3 +32,6 @@ jobs:
       name: ${{ matrix.name }}
       steps: ${{ matrix.steps }}
       minutes: 45
+
+  macos:
+    uses: ./.github/workflows/macos.yml

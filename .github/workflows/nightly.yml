@@ -9,12 +9,22 @@ permissions:
   contents: read
 
 jobs:
+  # A new advisory is then known before it stops a release.
+  advisories:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: packaging/release untagged advisories
+
   list:
     runs-on: ubuntu-latest
     outputs:
       groups: ${{ steps.list.outputs.groups }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # The long steps begin with `marks`. Those of the packages run as a part of the steps that need them.
       - id: list
         run: |

@@ -2,10 +2,15 @@ name: Release
 
 on:
   push:
-    tags: ["v[0-9]*"]
+    tags: ["v[0-9]+.[0-9]+.[0-9]+"]
+  # A dry run, which builds all files and publishes nothing.
+  workflow_dispatch:
 
 permissions:
   contents: read
+
+env:
+  TAG: ${{ github.event_name == 'push' && github.ref_name || 'untagged' }}
 
 jobs:
   build:
@@ -30,12 +35,12 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: |
@@ -47,25 +52,160 @@ jobs:
         shell: bash
         run: |
           read -ra steps <<<"$STEPS"
-          packaging/release "$GITHUB_REF_NAME" "${steps[@]}"
-      - uses: actions/upload-artifact@v4
+          packaging/release "$TAG" "${steps[@]}"
+      - uses: actions/upload-artifact@v7
         with:
-          name: ${{ matrix.name }}
+          name: files-${{ matrix.name }}
           path: target/downloads
 
-  # The release is a draft, until a maintainer has added its notes.
-  upload:
-    needs: build
+  macos:
+    uses: ./.github/workflows/macos.yml
+
+  # No upload can be taken back, so none begins before all are known to be complete.
+  rehearsal:
+    needs: [build, macos]
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v7
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 24
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: files-*
+          path: target/downloads
+          merge-multiple: true
+      - run: apt-get update && apt-get install --yes --no-install-recommends buildah python3-venv
+      - run: packaging/publish --dry-run images chart npm
+      - run: |
+          python3 -m venv target/twine
+          target/twine/bin/pip install twine
+          target/twine/bin/twine check --strict target/downloads/*.whl
+
+  containers:
+    if: github.event_name == 'push'
+    needs: rehearsal
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    permissions:
+      contents: read
+      packages: write
+    env:
+      REGISTRY_AUTH_FILE: /tmp/registry-login.json
+    steps:
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: files-*
+          path: target/downloads
+          merge-multiple: true
+      - run: apt-get update && apt-get install --yes --no-install-recommends buildah
+      - env:
+          TOKEN: ${{ github.token }}
+        run: printenv TOKEN | buildah --storage-driver vfs login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
+      - run: packaging/publish images chart
+
+  python:
+    if: github.event_name == 'push'
+    needs: rehearsal
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - project: raftkv
+            wheels: raftkv
+          - project: raftkv-server
+            wheels: raftkv_server
+    runs-on: ubuntu-latest
+    # Two projects that do not exist yet cannot have the same trusted publisher.
+    environment: pypi-${{ matrix.project }}
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: files-*
+          path: target/downloads
+          merge-multiple: true
+      - env:
+          WHEELS: ${{ matrix.wheels }}
+        run: mkdir dist && mv target/downloads/"$WHEELS"-*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          skip-existing: true
+
+  npm:
+    if: github.event_name == 'push'
+    needs: rehearsal
+    runs-on: ubuntu-latest
+    environment: npm
+    permissions:
+      contents: read
+      id-token: write
+    steps:
+      - uses: actions/checkout@v7
+      # Trusted publishing needs npm 11.5.1 or later.
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 24
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: files-*
+          path: target/downloads
+          merge-multiple: true
+      - run: packaging/publish npm
+
+  release:
+    needs: [containers, python, npm]
     runs-on: ubuntu-latest
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
+          pattern: files-*
           path: target/downloads
           merge-multiple: true
-      - run: packaging/release "$GITHUB_REF_NAME" checksums
+      - run: packaging/release "$TAG" checksums
       - env:
           GH_TOKEN: ${{ github.token }}
-        run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "raftkv ${GITHUB_REF_NAME#v}" target/downloads/*
+        run: |
+          changelog=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$TAG/CHANGELOG.md
+          gh release create "$TAG" --verify-tag --title "raftkv ${TAG#v}" \
+            --notes "Read the [changelog]($changelog) before you upgrade." target/downloads/*
+
+  # The manual names all other downloads, so it comes last.
+  manual:
+    needs: release
+    runs-on: ubuntu-latest
+    environment:
+      name: github-pages
+      url: ${{ steps.pages.outputs.page_url }}
+    permissions:
+      pages: write
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          name: files-portable
+      - run: mkdir _site && tar -C _site --strip-components=1 -xf raftkv-manual-*.tar.gz
+      # A second attempt cannot replace the artifact of the first.
+      - uses: actions/upload-pages-artifact@v5
+        with:
+          name: pages-${{ github.run_attempt }}
+      - id: pages
+        uses: actions/deploy-pages@v5
+        with:
+          artifact_name: pages-${{ github.run_attempt }}

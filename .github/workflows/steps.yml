@@ -31,15 +31,15 @@ jobs:
       options: --privileged --init
     steps:
       # Upgrades and the check of the API build earlier releases.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           filter: blob:none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with:
           node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       # Compiled dependencies. The action removes everything else from `target` when it saves, which is after the next one.
@@ -47,7 +47,7 @@ jobs:
         with:
           key: ${{ inputs.name }}
       # Installed programs, and the builds of earlier releases.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           key: programs-${{ inputs.name }}-${{ hashFiles('.ci/**', 'tests/**/*.sh', 'tests/**/package-lock.json') }}
           restore-keys: programs-${{ inputs.name }}-

@@ -15,7 +15,7 @@ check "an unknown step is refused" prints "there is no step charts" release "v$v
 check "the steps pass" build programs images chart libraries site components checksums
 cd "$work/files"
 check "the checksums are right" sha256sum --check --quiet SHA256SUMS
-check "each of the nine files has one" test "$(wc -l <SHA256SUMS)" = 9
+check "each of the twelve files has one" test "$(wc -l <SHA256SUMS)" = 12
 check "the chart has its templates" prints raftkv/templates/nodes.yaml tar -tf "raftkv-chart-$version.tgz"
 check "the package of npm has its code" prints package/dist/index.js tar -tf "raftkv-$version.tgz"
 check "the manual has its first page" prints "raftkv-manual-$version/index.html" tar -tf "raftkv-manual-$version.tar.gz"
