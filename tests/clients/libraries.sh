@@ -30,7 +30,7 @@ need_node_tools() {
 install_libraries() {
     local -x PYTHONPATH=$cache/clients-python PATH=$cache/clients-node/node_modules/.bin:$PATH PIP_ROOT_USER_ACTION=ignore
     mkdir -p packages/{python,typescript} programs
-    cp -RL "$sources"/client/python/{pyproject.toml,LICENSE-*,raftkv} packages/python &&
+    cp -R "$sources"/client/python/{pyproject.toml,LICENSE-*,raftkv} packages/python &&
         (cd packages/python && python3 -m flit_core.wheel >/dev/null) &&
         pip install --no-index --no-deps --no-compile --target python packages/python/dist/*.whl &&
         cp "$sources"/LICENSE-* . &&

@@ -173,7 +173,7 @@ pip_gives_the_fixture_its_server() (
     prints '*' as_user venv/bin/pip install 'raftkv[server]' pytest
     prints '*1 passed*' as_user venv/bin/pytest test_installed.py
     has_licences venv/lib/*/site-packages/raftkv_server-*.dist-info/licenses
-    cmp "$repository/LICENSE-MIT" venv/lib/*/site-packages/raftkv-*.dist-info/licenses/LICENSE-MIT
+    for name in LICENSE-{MIT,APACHE}; do cmp "$repository/$name" venv/lib/*/site-packages/raftkv-*.dist-info/licenses/"$name"; done
 )
 
 # first_steps COMMAND...: `dev` runs by the command, and kvctl by the same command with the name of that program.
