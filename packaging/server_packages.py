@@ -150,7 +150,7 @@ def write_platform_packages(out: Path, binaries: Path, *, for_tests: bool) -> li
 
 def write_launcher(out: Path) -> Path:
     source = ROOT / "packaging/npm"
-    script = (source / "launcher").read_text()
+    script = "#!/usr/bin/env node\nrequire('../launcher.cjs').launch('PROGRAM');\n"
     files = {f"bin/{program}": script.replace("PROGRAM", program).encode() for program in ("raftkv", "kvctl")}
     fields: dict[str, object] = {
         # npx runs the command that has the name of the package.
@@ -158,7 +158,7 @@ def write_launcher(out: Path) -> Path:
         "main": "index.cjs",
         "optionalDependencies": {platform.npm_name: VERSION for platform in PLATFORMS},
     }
-    files["index.cjs"] = (source / "index.cjs").read_bytes()
+    files |= {name: (source / name).read_bytes() for name in ("index.cjs", "launcher.cjs")}
     return write_npm_package(out, NAME, fields, files | OWN_LICENCES)
 
 

@@ -8,6 +8,6 @@ export default [
   ...typescript.configs.recommended,
   ...typescript.configs.stylistic,
   { rules: { 'max-len': ['error', 120] } },
-  // tsc checks the names in these files.
-  { files: ['*.cjs'], rules: { 'no-undef': 'off' } },
+  // tsc checks the names in these files, which are CommonJS.
+  { files: ['*.cjs'], rules: { 'no-undef': 'off', '@typescript-eslint/no-require-imports': 'off' } },
 ];

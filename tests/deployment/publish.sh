@@ -223,8 +223,41 @@ the_manual_has_the_real_names() {
     done <"$work/downloads"
 }
 
+# stops_gracefully SIGNAL process|group COMMAND...: one signal must end all processes of a server's command, and cleanly.
+stops_gracefully() (
+    in_new_project
+    set -m
+    # shellcheck disable=SC2016
+    as_user sh -c 'echo $$ >pid && exec "$@"' sh "${@:3}" --data-dir data </dev/null >log 2>&1 &
+    group=$!
+    set +m
+    trap 'kill -KILL -- "-$group" 2>/dev/null || true' EXIT
+    eventually grep -E 'Press Ctrl-C|SERVING' log
+    if [ "$2" = group ]; then kill "-$1" -- "-$group"; else kill "-$1" "$(<pid)"; fi
+    patience=20 eventually refuses 'No such process' kill -0 -- "-$group"
+    prints '*shut*' cat log
+    ! grep 'second signal' log || fail "one $1 to the $2 has stopped a node uncleanly"
+)
+npx_in_dash=(npx --yes --script-shell dash raftkv-server)
+a_signal_to_npx_stops_the_cluster() { stops_gracefully TERM process "${npx_in_dash[@]}" dev --verbose; }
+a_signal_to_npx_stops_a_node() { stops_gracefully TERM process "${npx_in_dash[@]}"; }
+a_signal_to_the_group_counts_once() {
+    stops_gracefully INT group "${npx_in_dash[@]}"
+    stops_gracefully TERM group "${npx_in_dash[@]}"
+}
+
+# Yarn starts the commands in this way.
+node_runs_the_launcher() (
+    in_new_project
+    prints '*' as_user npm install --no-audit raftkv-server
+    prints "kvctl $version" as_user node node_modules/.bin/kvctl --version
+    prints '* status 2' as_user sh -c 'node node_modules/.bin/raftkv --no-such-flag; echo status $?'
+    stops_gracefully TERM process node "$PWD/node_modules/.bin/raftkv"
+)
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused the_uploads_succeed \
     a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures the_chart_names_an_image_that_stores_a_key \
     pip_gives_the_fixture_its_server uvx_starts_a_cluster npx_starts_a_cluster npm_gives_the_helper_its_server \
     a_mac_gets_its_own_packages the_manual_has_the_real_names
+check a_signal_to_npx_stops_the_cluster a_signal_to_npx_stops_a_node a_signal_to_the_group_counts_once node_runs_the_launcher
