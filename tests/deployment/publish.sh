@@ -47,7 +47,7 @@ if [ -z "${IN_PRIVATE_NETWORK:-}" ]; then
     # Later versions need Node.js 22.
     cached verdaccio npm install --silent --ignore-scripts --no-audit --no-fund --prefix . verdaccio@6.8.0
     if [ ! -d "$FILES" ]; then
-        BINARIES=$RAFTKV_BIN_DIR packaging/release "v$version" programs images chart libraries site
+        BINARIES=$RAFTKV_BIN_DIR packaging/release untagged programs images chart libraries site
         add_other_platforms
     fi
     IN_PRIVATE_NETWORK=1 unshare --net "$repository/tests/deployment/publish.sh"
@@ -255,9 +255,31 @@ node_runs_the_launcher() (
     stops_gracefully TERM process node "$PWD/node_modules/.bin/raftkv"
 )
 
+# Enters a copy of the files that packaging/release needs for the chart and the checksums.
+in_copy_of_repository() {
+    local copy
+    copy=$(mktemp -d -p "$projects")
+    cp -R --parents Cargo.toml LICENSE-* packaging deploy/helm tests/{lib,etcd/lib,deployment/helm.sh} \
+        client/python/pyproject.toml client/typescript/package{,-lock}.json "$copy"
+    cd "$copy"
+    export CARGO_TARGET_DIR=$target OUT=$copy/packaging
+}
+
+a_tag_needs_a_complete_changelog() (
+    in_copy_of_repository
+    printf '## 99.0 (unreleased)\n## %s\n' "$version" >CHANGELOG.md
+    refuses 'has an unreleased section' packaging/release "v$version" checksums
+    prints '*' packaging/release untagged checksums
+    echo "## ${version}1" >CHANGELOG.md
+    refuses "no section for $version" packaging/release "v$version" checksums
+    echo "## ${version%.0}" >CHANGELOG.md
+    prints '*' packaging/release "v$version" checksums
+)
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused the_uploads_succeed \
     a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures the_chart_names_an_image_that_stores_a_key \
     pip_gives_the_fixture_its_server uvx_starts_a_cluster npx_starts_a_cluster npm_gives_the_helper_its_server \
     a_mac_gets_its_own_packages the_manual_has_the_real_names
 check a_signal_to_npx_stops_the_cluster a_signal_to_npx_stops_a_node a_signal_to_the_group_counts_once node_runs_the_launcher
+check a_tag_needs_a_complete_changelog

@@ -8,7 +8,7 @@ need buildah dpkg-deb npm
 make_work_directory
 version=$("$binaries/server" --version | cut -d ' ' -f 2)
 release() { BINARIES=$binaries OUT=$work/files "$repository/packaging/release" "$@"; }
-build() { release "v$version" "$@" >>"$work/release.log" 2>&1; }
+build() { release untagged "$@" >>"$work/release.log" 2>&1; }
 
 check "another tag than the version is refused" prints "does not have the version 9.9.9" release v9.9.9 chart
 check "an unknown step is refused" prints "there is no step charts" release "v$version" charts
