@@ -276,10 +276,18 @@ a_tag_needs_a_complete_changelog() (
     prints '*' packaging/release "v$version" checksums
 )
 
+placeholders_create_the_names_in_npm() {
+    local file
+    OUT=$work/nothing prints '*' publish npm-names
+    prints 5 grep -c '/raftkv[a-z0-9-]*-0\.0\.0\.tgz$' <(find "$work/verdaccio" -name '*.tgz')
+    for file in "$work"/verdaccio/*/*.tgz; do prints package/package.json tar -tf "$file"; done
+    prints '*raftkv exists already*' publish npm-names
+}
+
 start_stand_ins
-check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused the_uploads_succeed \
-    a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures the_chart_names_an_image_that_stores_a_key \
-    pip_gives_the_fixture_its_server uvx_starts_a_cluster npx_starts_a_cluster npm_gives_the_helper_its_server \
-    a_mac_gets_its_own_packages the_manual_has_the_real_names
+check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
+    the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
+    the_chart_names_an_image_that_stores_a_key pip_gives_the_fixture_its_server uvx_starts_a_cluster npx_starts_a_cluster \
+    npm_gives_the_helper_its_server a_mac_gets_its_own_packages the_manual_has_the_real_names
 check a_signal_to_npx_stops_the_cluster a_signal_to_npx_stops_a_node a_signal_to_the_group_counts_once node_runs_the_launcher
 check a_tag_needs_a_complete_changelog
