@@ -284,6 +284,13 @@ placeholders_create_the_names_in_npm() {
     prints '*raftkv exists already*' publish npm-names
 }
 
+the_chart_has_the_version_of_the_image() (
+    in_copy_of_repository
+    sed -i 's/^appVersion: .*/appVersion: 0.0.1/' deploy/helm/Chart.yaml
+    prints '*' packaging/release untagged chart
+    prints "*appVersion: $version *" helm show chart "$OUT/raftkv-chart-$version.tgz"
+)
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
     the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
@@ -291,3 +298,4 @@ check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placehol
     npm_gives_the_helper_its_server a_mac_gets_its_own_packages the_manual_has_the_real_names
 check a_signal_to_npx_stops_the_cluster a_signal_to_npx_stops_a_node a_signal_to_the_group_counts_once node_runs_the_launcher
 check a_tag_needs_a_complete_changelog
+check the_chart_has_the_version_of_the_image
