@@ -88,48 +88,12 @@ jobs:
           target/twine/bin/pip install twine
           target/twine/bin/twine check --strict target/downloads/*.whl
 
-  containers:
+  # Two projects that do not exist yet cannot have the same trusted publisher, so each has an environment.
+  python-server:
     if: github.event_name == 'push'
     needs: rehearsal
     runs-on: ubuntu-latest
-    container:
-      image: rust:1.95-bookworm
-      options: --privileged --init
-    permissions:
-      contents: read
-      packages: write
-    env:
-      REGISTRY_AUTH_FILE: /tmp/registry-login.json
-    steps:
-      - uses: actions/checkout@v7
-      - uses: mamba-org/setup-micromamba@v3
-        with:
-          init-shell: none
-      - uses: actions/download-artifact@v8
-        with:
-          pattern: files-*
-          path: target/downloads
-          merge-multiple: true
-      - run: apt-get update && apt-get install --yes --no-install-recommends buildah
-      - env:
-          TOKEN: ${{ github.token }}
-        run: printenv TOKEN | buildah --storage-driver vfs login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
-      - run: packaging/publish images chart
-
-  python:
-    if: github.event_name == 'push'
-    needs: rehearsal
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - project: raftkv
-            wheels: raftkv
-          - project: raftkv-server
-            wheels: raftkv_server
-    runs-on: ubuntu-latest
-    # Two projects that do not exist yet cannot have the same trusted publisher.
-    environment: pypi-${{ matrix.project }}
+    environment: pypi-raftkv-server
     permissions:
       id-token: write
     steps:
@@ -138,9 +102,26 @@ jobs:
           pattern: files-*
           path: target/downloads
           merge-multiple: true
-      - env:
-          WHEELS: ${{ matrix.wheels }}
-        run: mkdir dist && mv target/downloads/"$WHEELS"-*.whl dist
+      - run: mkdir dist && mv target/downloads/raftkv_server-*.whl dist
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          skip-existing: true
+
+  # The extra `server` of the library needs the server of the same version.
+  python:
+    if: github.event_name == 'push'
+    needs: python-server
+    runs-on: ubuntu-latest
+    environment: pypi-raftkv
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: files-*
+          path: target/downloads
+          merge-multiple: true
+      - run: mkdir dist && mv target/downloads/raftkv-*.whl dist
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:
           skip-existing: true
@@ -166,8 +147,37 @@ jobs:
           merge-multiple: true
       - run: packaging/publish npm
 
+  # The images move `latest`, so they wait until both registries have accepted the release.
+  containers:
+    if: github.event_name == 'push'
+    needs: [python, npm]
+    runs-on: ubuntu-latest
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    permissions:
+      contents: read
+      packages: write
+    env:
+      REGISTRY_AUTH_FILE: /tmp/registry-login.json
+    steps:
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - uses: actions/download-artifact@v8
+        with:
+          pattern: files-*
+          path: target/downloads
+          merge-multiple: true
+      - run: apt-get update && apt-get install --yes --no-install-recommends buildah
+      - env:
+          TOKEN: ${{ github.token }}
+        run: printenv TOKEN | buildah --storage-driver vfs login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
+      - run: packaging/publish images chart
+
   release:
-    needs: [containers, python, npm]
+    needs: containers
     runs-on: ubuntu-latest
     permissions:
       contents: write

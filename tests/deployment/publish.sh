@@ -291,6 +291,13 @@ the_chart_has_the_version_of_the_image() (
     prints "*appVersion: $version *" helm show chart "$OUT/raftkv-chart-$version.tgz"
 )
 
+needs_of() { sed -n "/^  $1:\$/,/^\$/s/^    needs: //p" .github/workflows/release.yml | tr -d '[]'; }
+the_workflow_uploads_in_order() {
+    prints python-server needs_of python
+    prints 'python, npm' needs_of containers
+    prints containers needs_of release
+}
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
     the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
@@ -299,3 +306,4 @@ check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placehol
 check a_signal_to_npx_stops_the_cluster a_signal_to_npx_stops_a_node a_signal_to_the_group_counts_once node_runs_the_launcher
 check a_tag_needs_a_complete_changelog
 check the_chart_has_the_version_of_the_image
+check the_workflow_uploads_in_order
