@@ -298,6 +298,14 @@ the_workflow_uploads_in_order() {
     prints containers needs_of release
 }
 
+the_packages_have_the_real_names() {
+    local page=share/doc/raftkv/docs/install.md
+    tar -xOf "$FILES/raftkv-$version"-linux-*.tar.gz --wildcards "*/$page" >"$work/page"
+    prints "*oci://$images/example/charts/raftkv --version $version*" cat "$work/page"
+    ! grep -E 'OWNER|VERSION|not published' "$work/page" || fail "the page in the archive has placeholders"
+    dpkg-deb --fsys-tarfile "$FILES"/raftkv_*.deb | tar -xO "./usr/$page" | cmp - "$work/page"
+}
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
     the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
@@ -307,3 +315,4 @@ check a_signal_to_npx_stops_the_cluster a_signal_to_npx_stops_a_node a_signal_to
 check a_tag_needs_a_complete_changelog
 check the_chart_has_the_version_of_the_image
 check the_workflow_uploads_in_order
+check the_packages_have_the_real_names

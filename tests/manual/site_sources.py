@@ -55,22 +55,13 @@ def copy(file: Path, output: Path, pages: dict[Path, str]) -> None:
     destination.write_text(LINK.sub(follow, page))
 
 
-def name_release(page: Path, repository: str, registry: str, version: str) -> None:
-    """Fills the real names into the page on installation, and drops its note that nothing is published."""
-    text = re.sub(r"<!-- unpublished -->.*?<!-- end -->\n", "", page.read_text(), flags=re.DOTALL)
-    names = {"ghcr.io/OWNER": registry, "OWNER/REPOSITORY": repository, "VERSION": version}
-    page.write_text(re.sub("|".join(map(re.escape, names)), lambda name: names[name[0]], text))
-
-
-def main(output: Path, release: list[str]) -> None:
+def main(output: Path) -> None:
     pages: dict[Path, str] = {}
     copy(README, output, pages)
-    if release:
-        name_release(output / "docs/install.md", *release)
     summary = "\n".join(navigation())
     further = [f"  - [{title}]({path})" for path, title in sorted(pages.items()) if f"({path})" not in summary]
     (output / "SUMMARY.md").write_text("\n".join([summary, "- [Further pages]()", *further, ""]))
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), sys.argv[2:])
+    main(Path(sys.argv[1]))
