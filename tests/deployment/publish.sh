@@ -306,6 +306,12 @@ the_packages_have_the_real_names() {
     dpkg-deb --fsys-tarfile "$FILES"/raftkv_*.deb | tar -xO "./usr/$page" | cmp - "$work/page"
 }
 
+the_helper_works_in_another_directory() (
+    in_new_project
+    prints '*' as_user npm install --no-audit raftkv raftkv-server
+    prints '' as_user env --chdir "$projects" node "$PWD/installed.mjs"
+)
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
     the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
@@ -316,3 +322,4 @@ check a_tag_needs_a_complete_changelog
 check the_chart_has_the_version_of_the_image
 check the_workflow_uploads_in_order
 check the_packages_have_the_real_names
+check the_helper_works_in_another_directory

@@ -99,14 +99,21 @@ export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   }
 }
 
-/** Looks in the project of the working directory, whose programs are on the `PATH` only in a script of npm. */
+/**
+ * Looks in the project of the working directory, and then beside this library. The programs of a package are on the
+ * `PATH` only in a script of npm.
+ */
 function serverOfPackage(): string | undefined {
-  try {
-    const load = createRequire(join(process.cwd(), 'package.json'));
-    return (load('raftkv-server') as { programPath(name: string): string }).programPath('raftkv');
-  } catch {
-    return undefined;
+  // Only the build for bundlers has no file of its own.
+  const ownFile = typeof __filename === 'string' ? [__filename] : [];
+  for (const origin of [join(process.cwd(), 'package.json'), ...ownFile]) {
+    try {
+      return (createRequire(origin)('raftkv-server') as { programPath(name: string): string }).programPath('raftkv');
+    } catch {
+      continue;
+    }
   }
+  return undefined;
 }
 
 /** A build from source names the program `server`. That name is common, so it counts only beside `kvctl`. */
