@@ -36,6 +36,13 @@ OWN_LICENCES = {path.name: path.read_bytes() for path in sorted(ROOT.glob("LICEN
 # Only a debug build with the feature `simulation` contains the name of a planted bug.
 PLANTED_BUG = b"X02_vote_before_sync"
 
+# uvx runs the command that has the name of the package. The installer completes the first line.
+ALIAS = b"""#!python
+import os, sys
+program = os.path.join(os.path.dirname(os.path.realpath(__file__)), "raftkv")
+os.execv(program, [program, *sys.argv[1:]])
+"""
+
 Files = dict[str, bytes]
 
 
@@ -96,7 +103,7 @@ def write_wheel(out: Path, platform: Platform, programs: Files, licences: Files)
         *([f"Project-URL: Source, https://github.com/{REPOSITORY}"] if REPOSITORY else []),
         "Description-Content-Type: text/markdown",
     ]
-    scripts = below(f"{stem}.data/scripts", programs)
+    scripts = below(f"{stem}.data/scripts", programs | {NAME: ALIAS})
     files = scripts | below(f"{stem}.dist-info/licenses", licences)
     files[f"{stem}.dist-info/METADATA"] = "\n".join([*metadata, "", ""]).encode() + README
     files[f"{stem}.dist-info/WHEEL"] = (

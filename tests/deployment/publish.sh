@@ -312,6 +312,11 @@ the_helper_works_in_another_directory() (
     prints '' as_user env --chdir "$projects" node "$PWD/installed.mjs"
 )
 
+uvx_needs_only_the_name_of_the_package() {
+    prints "*raftkv $version" as_user uvx raftkv-server --version
+    stops_gracefully TERM process uvx raftkv-server dev --verbose
+}
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
     the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
@@ -323,3 +328,4 @@ check the_chart_has_the_version_of_the_image
 check the_workflow_uploads_in_order
 check the_packages_have_the_real_names
 check the_helper_works_in_another_directory
+check uvx_needs_only_the_name_of_the_package
