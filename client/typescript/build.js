@@ -5,7 +5,7 @@
 // Node's own modules fails inside a bundle that is an ES module.
 
 import { execFileSync } from 'node:child_process';
-import { copyFileSync, rmSync, writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 
 function compile(directory, type, flags) {
   execFileSync('tsc', ['--outDir', directory, ...flags.split(' ')], { stdio: 'inherit' });
@@ -15,4 +15,3 @@ function compile(directory, type, flags) {
 rmSync('dist', { recursive: true, force: true });
 compile('dist', 'commonjs', '--module commonjs --moduleResolution bundler --verbatimModuleSyntax false');
 compile('dist/esm', 'module', '--declaration false');
-for (const name of ['LICENSE-APACHE', 'LICENSE-MIT']) copyFileSync(`../../${name}`, `dist/${name}`);

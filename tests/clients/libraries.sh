@@ -33,8 +33,7 @@ install_libraries() {
     cp -R "$sources"/client/python/{pyproject.toml,LICENSE-*,raftkv} packages/python &&
         (cd packages/python && python3 -m flit_core.wheel >/dev/null) &&
         pip install --no-index --no-deps --no-compile --target python packages/python/dist/*.whl &&
-        cp "$sources"/LICENSE-* . &&
-        cp -R "$sources"/client/typescript/{package.json,tsconfig.json,build.js,src} packages/typescript &&
+        cp -R "$sources"/client/typescript/{package.json,tsconfig.json,build.js,README.md,LICENSE-*,src} packages/typescript &&
         ln -s "$cache/clients-node/node_modules" packages/typescript &&
         (cd packages/typescript && prints '*.tgz' npm pack --silent --foreground-scripts) &&
         echo '{"type": "module"}' >package.json &&
@@ -49,7 +48,7 @@ install_libraries() {
 need_libraries() {
     need_dependencies
     cached clients-libraries install_libraries "$(fingerprint client/python/{pyproject.toml,raftkv/{,*/}*.py} \
-        client/typescript/{*.json,build.js,src/*.ts,examples/*.ts} tests/clients/{drivers/driver.ts,node/*.ts} docs/typescript.md)"
+        client/typescript/{*.json,build.js,README.md,LICENSE-*,src/*.ts,examples/*.ts} tests/clients/{drivers/driver.ts,node/*.ts} docs/typescript.md)"
     # shellcheck disable=SC2034
     libraries=$cache/clients-libraries
 }

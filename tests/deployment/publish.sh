@@ -317,6 +317,13 @@ uvx_needs_only_the_name_of_the_package() {
     stops_gracefully TERM process uvx raftkv-server dev --verbose
 }
 
+the_npm_library_has_a_readme_and_licences() {
+    local file
+    for file in LICENSE-{MIT,APACHE} client/typescript/README.md; do
+        tar -xOf "$FILES/raftkv-$version.tgz" "package/${file##*/}" | cmp - "$file"
+    done
+}
+
 start_stand_ins
 check a_dry_run_uploads_nothing a_chart_for_another_registry_is_refused placeholders_create_the_names_in_npm \
     the_uploads_succeed a_repeated_upload_to_npm_changes_nothing the_images_have_both_architectures \
@@ -329,3 +336,4 @@ check the_workflow_uploads_in_order
 check the_packages_have_the_real_names
 check the_helper_works_in_another_directory
 check uvx_needs_only_the_name_of_the_package
+check the_npm_library_has_a_readme_and_licences
