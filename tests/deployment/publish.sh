@@ -235,15 +235,16 @@ stops_gracefully() (
     eventually grep -E 'Press Ctrl-C|SERVING' log
     if [ "$2" = group ]; then kill "-$1" -- "-$group"; else kill "-$1" "$(<pid)"; fi
     patience=20 eventually refuses 'No such process' kill -0 -- "-$group"
-    prints '*shut*' cat log
+    prints '* stopped*' cat log
     ! grep 'second signal' log || fail "one $1 to the $2 has stopped a node uncleanly"
 )
 npx_in_dash=(npx --yes --script-shell dash raftkv-server)
+single_node=(--id node1 --listen 127.0.0.1:0 --http 127.0.0.1:0)
 a_signal_to_npx_stops_the_cluster() { stops_gracefully TERM process "${npx_in_dash[@]}" dev --verbose; }
-a_signal_to_npx_stops_a_node() { stops_gracefully TERM process "${npx_in_dash[@]}"; }
+a_signal_to_npx_stops_a_node() { stops_gracefully TERM process "${npx_in_dash[@]}" "${single_node[@]}"; }
 a_signal_to_the_group_counts_once() {
-    stops_gracefully INT group "${npx_in_dash[@]}"
-    stops_gracefully TERM group "${npx_in_dash[@]}"
+    stops_gracefully INT group "${npx_in_dash[@]}" "${single_node[@]}"
+    stops_gracefully TERM group "${npx_in_dash[@]}" "${single_node[@]}"
 }
 
 # Yarn starts the commands in this way.
@@ -252,7 +253,7 @@ node_runs_the_launcher() (
     prints '*' as_user npm install --no-audit raftkv-server
     prints "kvctl $version" as_user node node_modules/.bin/kvctl --version
     prints '* status 2' as_user sh -c 'node node_modules/.bin/raftkv --no-such-flag; echo status $?'
-    stops_gracefully TERM process node "$PWD/node_modules/.bin/raftkv"
+    stops_gracefully TERM process node "$PWD/node_modules/.bin/raftkv" "${single_node[@]}"
 )
 
 # Enters a copy of the files that packaging/release needs for the chart and the checksums.
