@@ -8,14 +8,14 @@ need buildah dpkg-deb npm
 make_work_directory
 version=$("$binaries/server" --version | cut -d ' ' -f 2)
 release() { BINARIES=$binaries OUT=$work/files "$repository/packaging/release" "$@"; }
-build() { release "v$version" "$@" >>"$work/release.log" 2>&1; }
+build() { release untagged "$@" >>"$work/release.log" 2>&1; }
 
 check "another tag than the version is refused" prints "does not have the version 9.9.9" release v9.9.9 chart
 check "an unknown step is refused" prints "there is no step charts" release "v$version" charts
 check "the steps pass" build programs images chart libraries site components checksums
 cd "$work/files"
 check "the checksums are right" sha256sum --check --quiet SHA256SUMS
-check "each of the nine files has one" test "$(wc -l <SHA256SUMS)" = 9
+check "each of the twelve files has one" test "$(wc -l <SHA256SUMS)" = 12
 check "the chart has its templates" prints raftkv/templates/nodes.yaml tar -tf "raftkv-chart-$version.tgz"
 check "the package of npm has its code" prints package/dist/index.js tar -tf "raftkv-$version.tgz"
 check "the manual has its first page" prints "raftkv-manual-$version/index.html" tar -tf "raftkv-manual-$version.tar.gz"
