@@ -80,7 +80,14 @@ impl TokenSource {
     where
         F: Future<Output = Result<T, ConnectionError>>,
     {
-        let mut outcome = open(Some(self.current())).await;
+        let token = self.current();
+        let mut outcome = open(Some(token.clone())).await;
+        // A call that was made after the file got a new token can have joined an attempt with the former one.
+        if matches!(outcome, Err(ConnectionError::Rejected { .. }))
+            && self.current().secret() != token.secret()
+        {
+            outcome = open(Some(self.current())).await;
+        }
         match (&mut outcome, &self.file) {
             (Ok(_), _) => self.is_refused.store(false, Ordering::Relaxed),
             (Err(ConnectionError::Rejected { rejection, .. }), Some(file))
@@ -118,4 +125,36 @@ fn read(path: &Path) -> io::Result<Token> {
     File::open(path)?.take(READ_BYTES).read_to_end(&mut bytes)?;
     let text = without_mark(&bytes).map_err(io::Error::other)?;
     String::from_utf8_lossy(text).parse().map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::{Address, Rejection};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_token_that_is_replaced_during_a_handshake_is_no_refusal() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (file, [old, new]) = (
+            directory.path().join("token"),
+            [(); 2].map(|()| Token::generate().expect("random")),
+        );
+        std::fs::write(&file, old.secret()).expect("a file");
+        let source = TokenSource::open(TokenSetting::File(file.clone())).expect("a token");
+        let open = |token: Option<Token>| {
+            std::fs::write(&file, new.secret()).expect("a file");
+            std::future::ready(match token.is_some_and(|token| token.secret() == new.secret()) {
+                true => Ok(()),
+                false => Err(ConnectionError::Rejected {
+                    address: Address::from("127.0.0.1:1"),
+                    rejection: Rejection {
+                        code: RejectionCode::Authentication,
+                        message: "the token was revoked".to_owned(),
+                    },
+                }),
+            })
+        };
+        assert!(source.connect(open).await.is_ok());
+    }
 }
