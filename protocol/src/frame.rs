@@ -135,6 +135,32 @@ enum Expecting {
     Nothing,
 }
 
+/// The body of a frame that is discarded as it arrives, so that it takes no memory.
+#[derive(Debug)]
+pub struct SkippedBody {
+    missing: usize,
+    announced: u32,
+    computed: u32,
+}
+
+impl SkippedBody {
+    /// Takes the bytes of the body off the buffer. Returns whether it is complete.
+    ///
+    /// # Errors
+    /// If it was damaged. Then nothing that was read from its start can be trusted either.
+    pub fn discard(&mut self, source: &mut BytesMut) -> Result<bool, FrameError> {
+        let count = self.missing.min(source.len());
+        self.computed = crc32c::crc32c_append(self.computed, &source[..count]);
+        source.advance(count);
+        self.missing -= count;
+        let (announced, computed) = (self.announced, self.computed);
+        match self.missing == 0 && announced != computed {
+            true => Err(FrameError::Checksum { announced, computed }),
+            false => Ok(self.missing == 0),
+        }
+    }
+}
+
 /// Splits a buffer into frames. Bodies are not copied: each one shares the buffer it was read into and keeps
 /// it alive.
 #[derive(Debug)]
@@ -178,6 +204,20 @@ impl FrameDecoder {
             self.expecting = Expecting::Nothing;
         }
         frame
+    }
+
+    /// Gives up the frame whose body has arrived in part; `None`: there is none. The method is unstable.
+    #[doc(hidden)]
+    pub fn skip_body(&mut self) -> Option<SkippedBody> {
+        let Expecting::Body { length, checksum } = self.expecting else {
+            return None;
+        };
+        self.expecting = Expecting::Header;
+        Some(SkippedBody {
+            missing: length,
+            announced: checksum,
+            computed: 0,
+        })
     }
 
     fn next_frame(&mut self, source: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {

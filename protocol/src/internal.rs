@@ -12,7 +12,8 @@ mod statement;
 
 pub use crate::auth::guard::with_guard;
 pub use crate::command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
-pub use crate::wire::{begin_watch_response, encode_watch_part};
+pub use crate::frame::SkippedBody;
+pub use crate::wire::{begin_watch_response, encode_watch_part, peek_request};
 pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
 pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};

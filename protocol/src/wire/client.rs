@@ -321,6 +321,13 @@ pub fn decode_request(body: Bytes, limits: &Limits) -> Result<ClientRequest, Pro
     })
 }
 
+/// The id and the time-out in milliseconds of the request whose body begins with these bytes.
+#[must_use]
+pub fn peek_request(start: &[u8]) -> Option<(RequestId, u32)> {
+    let (header, _) = take::<RequestHeader>(EXPECTED_REQUEST, start).ok()?;
+    Some((header.id, header.timeout_ms))
+}
+
 fn check_group(group: GroupId) -> Result<(), Failure> {
     if group == GROUP {
         return Ok(());

@@ -20,7 +20,7 @@ pub use client::{
     ClientRequest, ConnectionContext, EncodedWatchPart, decode_request, decode_response, encode_request,
     encode_response, encode_watch_response,
 };
-pub use client::{begin_watch_response, encode_watch_part};
+pub use client::{begin_watch_response, encode_watch_part, peek_request};
 pub use handshake::{
     decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, encode_hello_line,
 };

@@ -3,8 +3,9 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use raftkv_protocol::internal::peek_request;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
     MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request,
@@ -16,7 +17,9 @@ use crate::client::Client;
 use crate::internal::Gate;
 use crate::metrics::{Asking, RequestKind};
 use crate::replica::Hop;
-use crate::runtime::{AnswerQueue, MemoryBudget, NodeHandle, Recipient, SharedGate, UNCOUNTED_BYTES};
+use crate::runtime::{
+    AnswerQueue, Crowded, MemoryBudget, NodeHandle, Recipient, Reservation, SharedGate, UNCOUNTED_BYTES,
+};
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::Read;
 
@@ -71,7 +74,7 @@ impl<'a> Reader<'a> {
     pub(super) async fn read(mut self, mut incoming: Incoming) -> io::Result<()> {
         let (connection, is_client) = (self.connection, self.hop == Hop::First);
         let transfer = &connection.transfer;
-        let mut arriving = self.memory.request(transfer);
+        let (mut arriving, mut waited) = (self.memory.request(transfer), Duration::ZERO);
         let limits = match connection.shared.context.limits {
             limits if is_client => limits,
             // The forwarding node has admitted the request by its own limits.
@@ -97,12 +100,18 @@ impl<'a> Reader<'a> {
                 if bytes > UNCOUNTED_BYTES && is_client {
                     let mut held = std::mem::replace(&mut arriving, self.memory.request(transfer));
                     held.depend_on(None);
-                    held.resize(bytes).await;
+                    if !self
+                        .wait_for_memory((&mut held, bytes), request.timeout_ms, &mut waited)
+                        .await
+                    {
+                        request.request = Err(crowded());
+                    }
                     // Only writes are this large and certain to get one answer.
                     if matches!(request.request, Ok(Request::Write(_))) {
                         connection.outbox().hold_until_answer(request.id, held);
                     }
                 }
+                waited = Duration::ZERO;
                 if let Some(gate) = self.opening_gate(&request) {
                     Box::pin(gate.settled()).await;
                 }
@@ -115,8 +124,17 @@ impl<'a> Reader<'a> {
                 return Ok(());
             }
             // The forwarding node has counted its requests. A wait here would delay all of its clients.
-            if is_client {
-                arriving.resize(buffered).await;
+            if is_client && !arriving.try_resize(buffered) {
+                let start = peek_request(&incoming.buffer.bytes);
+                let (id, timeout_ms) = start.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;
+                if !self
+                    .wait_for_memory((&mut arriving, buffered), timeout_ms, &mut waited)
+                    .await
+                {
+                    (arriving, waited) = (self.memory.request(transfer), Duration::ZERO);
+                    Box::pin(self.refuse_unread(id, &mut incoming)).await?;
+                    continue;
+                }
             }
             // A client that never pauses must not keep the thread from the others.
             tokio::task::coop::consume_budget().await;
@@ -124,6 +142,61 @@ impl<'a> Reader<'a> {
                 return Ok(());
             }
             transfer.add(incoming.buffer.bytes.len() - buffered);
+        }
+    }
+
+    /// Waits for memory for a request, as long as it has `waited` for less than half of its time-out. Returns whether it has got it.
+    ///
+    /// A thousand puts of 1 MB can need more time than that in all. Without an answer, the clients of the last ones would give up
+    /// their connections, and could not know that nothing was written.
+    async fn wait_for_memory(
+        &self,
+        (memory, bytes): (&mut Reservation, usize),
+        timeout_ms: u32,
+        waited: &mut Duration,
+    ) -> bool {
+        if memory.try_resize(bytes) {
+            return true;
+        }
+        let (begun, left) = (
+            Instant::now(),
+            (self.timeout(timeout_ms) / 2).saturating_sub(*waited),
+        );
+        let resized = Box::pin(tokio::time::timeout(left, memory.resize(bytes))).await;
+        *waited += begun.elapsed();
+        resized.is_ok()
+    }
+
+    /// Discards the request that is arriving, and refuses it.
+    async fn refuse_unread(&self, id: RequestId, incoming: &mut Incoming) -> io::Result<()> {
+        let mut body = incoming
+            .decoder
+            .skip_body()
+            .expect("so many bytes are part of a body");
+        while !body
+            .discard(&mut incoming.buffer.bytes)
+            .map_err(handshake::invalid)?
+        {
+            tokio::task::coop::consume_budget().await;
+            if incoming.buffer.fill(self.connection.stream).await? == Read::End {
+                return Err(handshake::closed());
+            }
+        }
+        let request = ClientRequest {
+            id,
+            timeout_ms: 0,
+            request: Err(crowded()),
+        };
+        if self.take(request) && !self.connection.outbox().note_request() {
+            self.connection.wait_for_room().await;
+        }
+        Ok(())
+    }
+
+    fn timeout(&self, timeout_ms: u32) -> Duration {
+        match timeout_ms {
+            0 => self.connection.shared.context.bounds.request_timeout,
+            timeout_ms => Duration::from_millis(timeout_ms.into()).min(LONGEST_TIMEOUT),
         }
     }
 
@@ -147,10 +220,7 @@ impl<'a> Reader<'a> {
             self.connection.watches().control(id, control);
             return false;
         }
-        let timeout = match request.timeout_ms {
-            0 => context.bounds.request_timeout,
-            timeout_ms => Duration::from_millis(timeout_ms.into()).min(LONGEST_TIMEOUT),
-        };
+        let timeout = self.timeout(request.timeout_ms);
         let kind = request
             .request
             .as_ref()
@@ -248,6 +318,10 @@ impl<'a> Reader<'a> {
 }
 
 /// Without a `login` it is the request of another node for the load.
+fn crowded() -> Failure {
+    Failure::new(ErrorCode::Overloaded, Crowded.to_string())
+}
+
 async fn managed(
     node: &NodeHandle,
     login: Option<Login>,

@@ -170,7 +170,7 @@ impl Transfer {
     }
 }
 
-/// Other requests have used up [`WAITING_BYTES`].
+/// Other requests have used up [`WAITING_BYTES`], or have made a native one wait for too long.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("too many large requests are arriving at this node; the request was not processed, try again later")]
 pub(crate) struct Crowded;

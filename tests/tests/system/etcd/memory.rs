@@ -544,7 +544,8 @@ fn the_parsed_bodies_of_transactions_do_not_wait_for_their_answers() {
 
 #[test]
 fn clients_that_stop_sending_lose_their_memory_to_others() {
-    let cluster = capped(&[]);
+    // Otherwise the native requests that wait are refused first, and nobody needs the memory any more.
+    let cluster = capped(&["--request-timeout-ms", "600000"]);
     let node = cluster.node(0);
     let of_http = http("POST /set", &" ".repeat(8 * MB));
     let of_native = native_write(&native::Command::Delete {

@@ -334,3 +334,38 @@ fn clients_over_the_limit_are_refused_and_other_nodes_still_get_through() {
     }
     server.stop().expect("stops");
 }
+
+#[test]
+fn a_large_put_that_waits_for_memory_is_refused_in_time_and_its_connection_continues() {
+    let cluster = start_nodes(1);
+    let open = || {
+        let mut connection = Connection::open(([127, 0, 0, 1], cluster.node(0).native_port()).into());
+        let welcome = connection.welcome(Speaker::Client);
+        (connection, welcome)
+    };
+    let mut large = BytesMut::new();
+    encode_request(&mut large, RequestId(1), 1000, &put("k", &vec![7; 1_000_000]));
+    // Each of these holds memory, until the node closes it as too slow.
+    let mut unfinished = Vec::new();
+    let (mut connection, welcome) = open();
+    raftkv_harness::eventually("a refusal", || {
+        for _ in 0..20 {
+            let (mut other, _) = open();
+            other
+                .stream
+                .set_write_timeout(Some(Duration::from_millis(10)))
+                .expect("a socket");
+            let _ = other.stream.write_all(&large[..900_000]);
+            unfinished.push(other);
+        }
+        connection.send(&large);
+        let (id, response) = connection.response(&welcome);
+        id == 1
+            && response
+                .outcome
+                .is_err_and(|failure| failure.message.contains("too many large requests"))
+    });
+    connection.ask(2, &get("other"));
+    let (id, response) = connection.response(&welcome);
+    assert!(id == 2 && response.outcome.is_ok(), "{response:?}");
+}
