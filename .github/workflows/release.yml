@@ -192,7 +192,8 @@ jobs:
       - env:
           GH_TOKEN: ${{ github.token }}
         run: |
-          changelog=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$TAG/CHANGELOG.md
+          page=CHANGELOG.md
+          changelog=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$TAG/$page
           gh release create "$TAG" --verify-tag --title "raftkv ${TAG#v}" \
             --notes "Read the [changelog]($changelog) before you upgrade." target/downloads/*
 

@@ -100,7 +100,7 @@ fn member_on_an_empty_directory_serves_no_second_cluster() {
     first.start();
     first.wait_until_ready(Deadline::seconds(GENEROUS));
     second.start();
-    let reason = wait_for_reason(&first, "member replace n1");
+    let reason = wait_for_reason(&first, "lists it as a member");
     assert!(
         reason.contains(&format!("--join 127.0.0.1:{}", second.native_port())),
         "{reason}"
