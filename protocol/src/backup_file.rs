@@ -45,7 +45,9 @@ impl Title {
     #[must_use]
     pub fn of_state(version: ClusterVersion, term: u64, index: u64) -> Title {
         let version = match version {
-            ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 => ClusterVersion::V2,
+            ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 | ClusterVersion::V6 => {
+                ClusterVersion::V2
+            }
             other => other,
         };
         Title { version, term, index }

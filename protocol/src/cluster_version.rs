@@ -22,8 +22,10 @@ impl ClusterVersion {
     pub const V4: ClusterVersion = ClusterVersion(4);
     /// The version that bounds the stored answers and the reads of a transaction.
     pub const V5: ClusterVersion = ClusterVersion(5);
+    /// The version whose history has no files for flushes without changes.
+    pub const V6: ClusterVersion = ClusterVersion(6);
     /// The highest version that this build can apply.
-    pub const HIGHEST: ClusterVersion = ClusterVersion::V5;
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V6;
 
     /// Returns whether this build can apply the version.
     #[must_use]

@@ -7,6 +7,7 @@
 //! outages.rs        time without writes after a fault
 //! pace.rs           bursts and pauses of a load
 //! sick_node/        what clients notice of one sick node
+//! small_disk.rs     a disk that fills up
 //! workload/         random load with a recorded history
 //! ```
 //!
@@ -18,6 +19,7 @@ pub mod ledger;
 pub mod outages;
 pub mod pace;
 pub mod sick_node;
+pub mod small_disk;
 pub mod workload;
 
 pub use raftkv_harness as harness;

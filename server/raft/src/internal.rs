@@ -42,3 +42,17 @@ pub fn step_down(raft: &mut Raft, now: Time) {
         raft.follow(now, raft.term(), None, StepDown::NotAVoter);
     }
 }
+
+/// Allows or forbids this node to lead. While it is forbidden, the node votes and follows, but neither campaigns nor accepts a
+/// transfer. That cannot affect safety, because it equals an election timer that never fires.
+pub fn set_may_lead(raft: &mut Raft, now: Time, may_lead: bool) {
+    if std::mem::replace(&mut raft.shared.may_lead, may_lead) == may_lead {
+        return;
+    }
+    if may_lead {
+        // The timer has long passed on all nodes that waited for the same cause, and they would split their votes.
+        raft.shared.restart_election_timer(now);
+    } else if !matches!(raft.role, Role::Follower(_)) {
+        raft.follow(now, raft.term(), None, StepDown::NotAVoter);
+    }
+}

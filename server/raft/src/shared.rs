@@ -55,6 +55,8 @@ pub(crate) struct Shared {
     pub(crate) patience: Patience,
     /// Whether this process has neither voted nor heard a leader yet.
     pub(crate) is_starting: bool,
+    /// Whether the caller lets this node lead; see [`crate::internal::set_may_lead`].
+    pub(crate) may_lead: bool,
     /// A campaign leaves out the terms below this one (R109).
     pub(crate) least_campaign_term: Term,
     /// Whether a leader has shown that this node has lost acknowledged entries (R99).
@@ -108,6 +110,7 @@ impl Shared {
             election_deadline: Time(0),
             timer_started: Time(0),
             is_starting: true,
+            may_lead: true,
             least_campaign_term: Term(0),
             is_behind: false,
             rejected_leader: None,
@@ -279,7 +282,7 @@ impl Shared {
     /// Time at which this node campaigns; never while its vote or term is not durable, because its requests
     /// could not leave.
     pub(crate) fn campaign_at(&self) -> Time {
-        if self.may_campaign() && !self.is_behind && self.is_hard_state_persisted() {
+        if self.may_campaign() && self.may_lead && !self.is_behind && self.is_hard_state_persisted() {
             self.election_deadline
         } else {
             Time::NEVER

@@ -269,7 +269,7 @@ impl Raft {
     fn handed_over(&mut self, now: Time, from: NodeId) -> Next {
         if !self.recognise_leader(now, from) {
             Next::Stay
-        } else if self.shared.configuration().is_voter(self.shared.id) {
+        } else if self.shared.configuration().is_voter(self.shared.id) && self.shared.may_lead {
             Next::Campaign(Campaign::Transfer)
         } else {
             mark("hand-over to a node that does not vote ignored");

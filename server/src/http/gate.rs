@@ -51,10 +51,16 @@ pub(super) async fn admit(
     };
     if is_http2 {
         // A sick node closes at once, so that a client behind a load balancer soon tries another.
-        let is_decided = |gate| !matches!(gate, Gate::Opening | Gate::Closed(Outage::Unformed));
+        let has_cluster = |gate| gate != Gate::Closed(Outage::Unformed);
+        let decided = async {
+            match gate.get() {
+                Gate::Opening => gate.settled().await,
+                _ => drop(tokio::time::timeout(LONGEST_WAIT, gate.until(has_cluster)).await),
+            }
+        };
         tokio::select! {
-            () = gate.until(is_decided) => {}
-            _ = tokio::time::timeout(LONGEST_WAIT, stop.begun()) => {}
+            () = decided => {}
+            () = stop.begun() => {}
         }
         if !gate.get().admits_clients() {
             return Err(io::Error::other("this node cannot serve"));

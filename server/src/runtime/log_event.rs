@@ -207,14 +207,11 @@ impl LogEventWriter {
             } => warn!(
                 free_mib = free_bytes >> 20,
                 reserve_mib = reserve_bytes >> 20,
-                "the disk is nearly full: puts are refused (no_space), deletes and reads continue; free disk \
-                 space or delete keys"
+                "the disk is nearly full: puts are refused (no_space) unless a majority of the voters has enough space; deletes \
+                 and reads continue; free disk space or delete keys"
             ),
             LogEvent::SpaceReturned { free_bytes } => {
-                info!(
-                    free_mib = free_bytes >> 20,
-                    "the disk has enough space again: puts are accepted"
-                );
+                info!(free_mib = free_bytes >> 20, "the disk has enough space again");
             }
             LogEvent::SeeksRelief { trouble } => {
                 let reason = match trouble {
@@ -258,7 +255,7 @@ impl LogEventWriter {
                     StepDown::HigherTerm => "another node is a candidate or leader in a higher term",
                     StepDown::LostQuorum => "no majority answered within the election timeout",
                     StepDown::Transferred => "leadership was transferred on request",
-                    StepDown::NotAVoter => "this node is no longer a voter in the cluster's configuration",
+                    StepDown::NotAVoter => "this node is no longer a voter, is suspended, or has a full disk",
                 };
                 match is_intended {
                     true => info!(term = term.0, reason, "this node is no longer the leader"),

@@ -15,7 +15,7 @@ use tokio::task::{LocalSet, spawn_local};
 
 use super::storage::{Storage, full_path};
 use super::{ServerSettings, StorageSettings, etcd_data};
-use crate::disk::{Disk, RealDisk};
+use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::internal::{Input, Replica, ReplicaSettings, Restart, Start};
 use crate::life::{RealDirectory, Recheck};
@@ -28,7 +28,7 @@ use crate::runtime::{
 };
 use crate::transport::{Dialer, FileBudget, ForwardLinks, LOOK_INTERVAL, NodeContext, PeerLinks};
 use crate::workers::{
-    CurrentBase, LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, watch_worker,
+    CurrentBase, LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, measure, watch_worker,
 };
 
 /// Interval between measurements of the free disk space.
@@ -320,12 +320,14 @@ fn measure_space(
     event_queue: EventQueue,
 ) -> impl FnMut() + Send + 'static {
     let mut is_reported = false;
-    move || match disk.check_place().map(|()| disk.free_bytes()) {
+    move || match disk
+        .check_place()
+        .map(|()| measure(&disk, || base.bytes_for_merges()))
+    {
         Err(error) => event_queue.send(LoopEvent::DirectoryLost(error)),
-        Ok(Ok(bytes)) => {
+        Ok(Ok(measurement)) => {
             is_reported = false;
-            let for_merges = base.bytes_for_merges();
-            event_queue.input(Input::FreeSpace { bytes, for_merges });
+            event_queue.input(measurement);
         }
         Ok(Err(error)) => {
             if !std::mem::replace(&mut is_reported, true) {

@@ -26,6 +26,7 @@ use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::DataLoss;
 use crate::runtime::{Leaving, MemoryBudget, NodeHandle, Stop, reply_batch};
 use crate::transport::{FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
+use crate::workers::wait_for_space;
 
 /// Starts servers.
 #[derive(Debug)]
@@ -265,6 +266,7 @@ pub(crate) fn run_with(settings: &ServerSettings) -> Result<(), ServerError> {
 
 /// Starts a server that is started again when it leaves. `left` is the end of the previous one.
 fn start(settings: &ServerSettings, left: Option<Left>) -> Result<ServerHandle, ServerError> {
+    wait_for_space(&settings.storage.data_dir);
     let (name, network) = (&settings.storage.name, &settings.network);
     let occasion = Occasion {
         purpose: match settings.storage.may_repair {

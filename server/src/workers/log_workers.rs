@@ -9,6 +9,7 @@ use std::time::Instant;
 use raftkv_protocol::{ClusterId, NodeId};
 use raftkv_raft::{Entry, Fetch, HardState, Index, Install, Write};
 
+use super::first_files::wait_for_space;
 use super::panic_guard::PanicGuard;
 
 use crate::disk::{RealDisk, SmallFileError};
@@ -101,6 +102,7 @@ impl LogWorkers {
                 cluster,
                 node: setup.identity,
             };
+            wait_for_space(setup.disk.path());
             let made = Log::create(setup.disk.clone(), setup.config, owner, &bootstrap, hard_state);
             if let (Ok(_), Some(listener)) = (&made, &setup.listener) {
                 listener.log_created(&setup.disk);

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! log_workers.rs       write, read and create the Raft log
+//! first_files.rs       a node without a log waits for disk space
 //! store_workers.rs     flush memtables, record history
 //! lookup_workers.rs    look up records
 //! range_workers.rs     read pages and historical states, scrub
@@ -29,6 +30,7 @@
 
 mod checker;
 mod compactor;
+mod first_files;
 mod log_workers;
 mod lookup_workers;
 mod panic_guard;
@@ -44,11 +46,12 @@ mod watch_sender;
 mod watch_trims;
 pub(crate) mod watch_worker;
 
+pub(crate) use first_files::wait_for_space;
 pub(crate) use log_workers::{LogListener, LogSetup, LogWorkers};
 pub(crate) use periodic::Periodic;
 pub(crate) use range_workers::page_readers;
 pub(crate) use snapshot_workers::SnapshotWorkers;
-pub(crate) use store_workers::{CurrentBase, StoreFiles, StoreWorkers};
+pub(crate) use store_workers::{CurrentBase, StoreFiles, StoreWorkers, measure};
 #[cfg(test)]
 pub(crate) use watch_parts::SharedParts;
 pub(crate) use watch_parts::{Form, SharedPart};

@@ -23,9 +23,9 @@ use super::compactor::Compactor;
 use super::lookup_workers::LookupWorkers;
 use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
-use crate::disk::RealDisk;
+use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
-use crate::internal::Input;
+use crate::internal::{Input, Measurement};
 use crate::life::RealDirectory;
 use crate::log::LogReader;
 use crate::metrics::StoreStatistics;
@@ -346,9 +346,8 @@ impl Flusher {
         event_queue.send(LoopEvent::Took(Work::FlushEnd, since.elapsed()));
         // Measured before the next memtable becomes immutable, because a parallel compaction may have used
         // much space since the last measurement.
-        if let Ok(bytes) = self.files.history.free_bytes() {
-            let for_merges = self.files.base.bytes_for_merges();
-            event_queue.input(Input::FreeSpace { bytes, for_merges });
+        if let Ok(measurement) = measure(&self.files.disk, || self.files.base.bytes_for_merges()) {
+            event_queue.input(measurement);
         }
         event_queue.send(LoopEvent::Took(Work::FlushMemtable, began.elapsed()));
         event_queue.input(flushed);
@@ -358,6 +357,15 @@ impl Flusher {
         let _ = self.compact_wakeup.send(());
         Ok(())
     }
+}
+
+/// Measures the disk. The space for merges is asked afterwards, so that it covers the tables that the free space shows.
+pub(crate) fn measure(disk: &impl Disk, merge_bytes: impl FnOnce() -> u64) -> std::io::Result<Input> {
+    Ok(Input::FreeSpace(Measurement {
+        free_bytes: disk.free_bytes()?,
+        volume_bytes: disk.volume_bytes()?,
+        merge_bytes: merge_bytes(),
+    }))
 }
 
 pub(super) fn tell_tombstones(base: &LsmBase, event_queue: &EventQueue) {

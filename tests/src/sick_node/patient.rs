@@ -17,6 +17,7 @@ use super::Row;
 use super::balancer::PROBE_TIMEOUT;
 use crate::hanging_syncs::HangingSyncs;
 use crate::outages::{NODES, Program, Store, Victim};
+use crate::small_disk::SmallDisk;
 
 /// With these flags a few large values cut the log, so that an empty node needs a snapshot.
 const SHORT_LOG: [&str; 6] = [
@@ -29,6 +30,10 @@ const SHORT_LOG: [&str; 6] = [
 ];
 const LARGE_VALUES: usize = 16;
 const LARGE_BYTES: usize = 250_000;
+
+/// The size of a volume that fills up, and its free space then.
+const VOLUME_MIB: u32 = 96;
+const LEFT_MIB: u64 = 5;
 
 /// The thread that stores a received state. While it hangs, neither a repair nor a rejoin ends.
 const RECEIVING_THREAD: &str = "snapshot in";
@@ -43,6 +48,7 @@ pub struct Patient {
     /// The peer that a restored node waits for.
     spare: Option<(Node, PortBlock)>,
     syncs: HangingSyncs,
+    disk: Option<SmallDisk>,
     store: Store,
 }
 
@@ -63,6 +69,7 @@ impl Patient {
             node: (store.wait_for_leader() + 1) % NODES,
             tracer: None,
             spare: None,
+            disk: None,
             syncs: HangingSyncs::new(store.directory(), "patient"),
             store,
         };
@@ -112,6 +119,11 @@ impl Patient {
                 self.call_other("/set", &json!({"key": "k", "value": "v"}));
             }
             Row::HangingDisk => self.trace(),
+            Row::FullDisk => {
+                self.disk.as_ref().expect("it is mounted").leave_mib(LEFT_MIB);
+                // An idle node would only be low.
+                self.call_other("/set", &json!({"key": "k", "value": "v"}));
+            }
             Row::Damaged => self.damage(),
             Row::Rejoining => self.lose_disk(),
             Row::Restoring => self.restore(),
@@ -148,6 +160,7 @@ impl Patient {
         match self.row {
             Row::Stopping | Row::Frozen | Row::CutOff => return,
             Row::Restoring => return self.back_up(self.node),
+            Row::FullDisk => return self.move_to_small_disk(),
             Row::Damaged | Row::Diverged | Row::Rejoining => self.fill(),
             // Otherwise a removed node starts again without its log, and is as in the row of a rejoin.
             Row::Fenced => self.own_mut().add_flags(&["--repair", "off"]),
@@ -164,6 +177,21 @@ impl Patient {
         };
         let server = self.syncs.server(thread);
         self.own_mut().start_with(server);
+    }
+
+    fn move_to_small_disk(&mut self) {
+        self.own_mut().stop();
+        let (directory, former) = (self.data_directory(self.node), self.directory().join("former"));
+        fs::rename(&directory, &former).expect("the node has data");
+        self.disk =
+            Some(SmallDisk::in_memory(&directory, VOLUME_MIB).expect("this row needs the right to mount"));
+        let copied = Command::new("cp")
+            .arg("-a")
+            .arg(former.join("."))
+            .arg(directory)
+            .status();
+        assert!(copied.is_ok_and(|status| status.success()), "the data fit");
+        self.own_mut().start();
     }
 
     /// Writes keys, and waits until each node has them in its tables and no longer in its log.

@@ -24,16 +24,21 @@ pub enum Row {
     CutOff,
     /// Its syncs never return.
     HangingDisk,
+    /// Another program has left it less than half of its reserve, so it has stopped storing puts.
+    FullDisk,
     /// It gets SIGSTOP.
     Frozen,
 }
 
 impl Row {
     /// Returns whether a member of etcd can be in this state. One with damaged or lost files ends at once, and a restored one
-    /// is a cluster of its own.
+    /// is a cluster of its own. It also ends when its disk is full.
     #[must_use]
     pub fn exists_in_etcd(self) -> bool {
-        !matches!(self, Row::Damaged | Row::Rejoining | Row::Restoring)
+        !matches!(
+            self,
+            Row::Damaged | Row::Rejoining | Row::Restoring | Row::FullDisk
+        )
     }
 
     /// A part of the reason that `/readyz` of raftkv gives; `None`: the node does not answer.
@@ -46,6 +51,7 @@ impl Row {
             Row::Restoring => Some("when a second node"),
             Row::CutOff => Some("no leader"),
             Row::HangingDisk => Some("check its disk"),
+            Row::FullDisk => Some("keeps voting"),
             Row::Stopping | Row::Frozen => None,
         }
     }
@@ -87,6 +93,7 @@ mod tests {
             Gate::Closed(Outage::Restoring) => Some(Row::Restoring),
             Gate::Closed(Outage::Stopping) => Some(Row::Stopping),
             Gate::Leaderless => Some(Row::CutOff),
+            Gate::Full => Some(Row::FullDisk),
             Gate::Stalled => Some(Row::HangingDisk),
         };
         assert_eq!(row_of(Gate::Open), None);

@@ -63,6 +63,11 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn sync_directory(&self) -> io::Result<()>;
     /// Free space in bytes; [`u64::MAX`]: unknown.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// Size of the volume in bytes; [`u64::MAX`]: unknown. The method is unstable.
+    #[doc(hidden)]
+    fn volume_bytes(&self) -> io::Result<u64> {
+        Ok(u64::MAX)
+    }
 }
 
 /// A disk with subdirectories, for the code that moves files aside. Unstable.

@@ -306,6 +306,14 @@ impl Disk for RealDisk {
             &self.directory.anchor.handle,
         )?))
     }
+
+    fn volume_bytes(&self) -> io::Result<u64> {
+        let statistics = rustix::fs::fstatvfs(&self.directory.anchor.handle)?;
+        Ok(match statistics.f_blocks {
+            0 => u64::MAX,
+            blocks => blocks.saturating_mul(statistics.f_frsize),
+        })
+    }
 }
 
 /// Free space of a file system in bytes. A file system without blocks has no size of its own, such as a tmpfs

@@ -79,6 +79,7 @@ impl<D: Directory> StoreFiles<D> {
             Err(error) => return self.postpone(error),
         };
         self.history.finish_repair(&self.base)?;
+        self.history.drop_empty(immutable.flush_metadata())?;
         tracing::debug!(
             memtable = memtable.0,
             rows = report.rows,

@@ -26,6 +26,7 @@
 //! ```text
 //! requests.rs        which part serves a request
 //! starting.rs        requests that wait for the replay of the log, or for the present users
+//! disk_state.rs      what a node does when its disk is low or full
 //! gatekeeper.rs      a node that cannot follow its cluster sends its clients away
 //! apply.rs           carries out a `Ready` of the consensus core
 //! repairing.rs       the start and the end of a repair
@@ -36,6 +37,7 @@
 
 pub(super) mod alarms;
 mod apply;
+mod disk_state;
 mod gatekeeper;
 mod invariants;
 mod pause_detector;
@@ -53,6 +55,7 @@ use raftkv_protocol::{Address, ErrorCode, GroupId, NodeId, PeerMessage, RaftMess
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, Entry, RestoreError, Time};
 
+use self::disk_state::DiskState;
 use self::gatekeeper::Following;
 use self::pause_detector::PauseDetector;
 use self::starting::{Starting, own_purpose};
@@ -67,6 +70,7 @@ use super::repair::integrity::Integrity;
 use super::repair::state_repair::StateRepair;
 use super::shared::core::Core;
 use super::shared::input::Handled;
+use super::shared::mode::Gate;
 use super::shared::outbox::{Asked, Outbox};
 use super::shared::translate;
 use super::shared::waits::Work;
@@ -107,6 +111,9 @@ pub(super) struct Formed {
     receiving: Receiving,
     backups: Backups,
     following: Following,
+    /// The gate as of the last poll, unless the mode has an outage.
+    gate: Gate,
+    disk_state: DiskState,
     integrity: Integrity,
     flushes: FlushCycle,
     former_files: FormerFiles,
@@ -145,6 +152,8 @@ impl Formed {
             receiving: Receiving::default(),
             backups: Backups::default(),
             following: Following::default(),
+            gate: Gate::Open,
+            disk_state: DiskState::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
             former_files: FormerFiles::default(),
@@ -286,10 +295,7 @@ impl Formed {
                 self.flushes.log_cut(&mut self.core, base);
                 self.sendings.log_cut(&mut self.core, now, base.index, out);
             }
-            Input::FreeSpace { bytes, for_merges } => {
-                self.core.space.keep_for_merges(for_merges);
-                self.space_measured(now, bytes, out);
-            }
+            Input::FreeSpace(measurement) => self.space_measured(now, measurement, out),
             Input::StateDamaged { cause } => is_repairable = self.state_damaged(&cause, out),
             Input::FetchDamaged { fetch, damage } => is_repairable = self.log_damaged(damage, Some(fetch)),
             Input::DamageLocated { cause } => self.repair.describe(cause),
@@ -313,12 +319,6 @@ impl Formed {
             true => Handled::Accepted,
             false => Handled::Unrepairable,
         }
-    }
-
-    fn space_measured(&mut self, now: Time, bytes: u64, out: &mut Outbox) {
-        self.flushes.space_measured(&mut self.core, now, bytes, out);
-        let progress = (self.reads.is_caught_up(), self.receiving.is_busy());
-        self.former_files.measured(&self.core, now, progress, out);
     }
 
     /// The backlog of a voter slows writes. That of a learner does not (R150).
@@ -537,6 +537,7 @@ impl Formed {
         let applied = self.core.applied();
         let mut has_moved = false;
         self.follow_waits(now, out);
+        self.follow_disk_state(now, out);
         self.core.skip_forgotten_terms(now);
         self.peers.end_silent_accusation(&mut self.core, now, out);
         self.peers.decide_part(&mut self.core, now, out);
@@ -580,7 +581,7 @@ impl Formed {
                 self.writes.retry_now();
             }
             self.core.propose_wall_time(now);
-            self.flushes.propose(&mut self.core, now);
+            self.flushes.propose(&mut self.core, now, out);
             self.hold_release.propose(&mut self.core, now);
             let flush = self.flushes.rate_in_progress();
             for (to, request) in self.writes.submit(&mut self.core, now, flush, out) {
@@ -705,6 +706,11 @@ impl Formed {
             .member
             .restoring
             .set_origin(&mut self.core, now, origin);
+    }
+
+    /// The time until which the first node of a restored or recovered cluster listens for others.
+    pub(super) fn listening_until(&self) -> Time {
+        self.peers.member.restoring.listening_until
     }
 
     /// Transfers leadership before this node stops.

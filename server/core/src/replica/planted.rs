@@ -168,20 +168,36 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower never catches up, because its own history takes the space for the snapshot (R130)",
     ),
     (
-        "history_stays_while_a_put_waits",
-        "a put is refused although history could give way to it (R130)",
+        "entries_stored_at_the_floor",
+        "a follower stores deletes until its disk is full (R104)",
     ),
     (
-        "puts_refused_before_space_returns",
-        "a put is refused while the log and the history of earlier writes are about to give way (R130)",
+        "leader_stays_at_the_floor",
+        "a leader fills the last of its disk, and leases end that nobody could renew (R104)",
+    ),
+    (
+        "low_disk_flushes_after_each_batch",
+        "a low node flushes after each batch of entries, which frees nothing (R104)",
+    ),
+    (
+        "empty_history_files_stay",
+        "each flush without events leaves two open files (R130)",
+    ),
+    (
+        "full_node_keeps_its_clients",
+        "the watches of a full node go silent, and its calls wait in vain (R160)",
+    ),
+    (
+        "one_disk_erases_all_history",
+        "a leader that is low for a moment trims the history of all nodes (R130)",
+    ),
+    (
+        "reads_starve_between_sweeps",
+        "reads wait for a whole series of large deletes (R90)",
     ),
     (
         "full_follower_keeps_appending",
         "a follower stores puts until its disk is full (R104)",
-    ),
-    (
-        "full_follower_stores_all_deletes",
-        "a follower without room for a merge stores deletes until its disk is full (R104)",
     ),
     (
         "history_blocks_a_flush",
@@ -194,10 +210,6 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "memtable_ingested_twice",
         "a flush that has found the disk full after its ingest repeats that (R37)",
-    ),
-    (
-        "own_entry_expires_keys_without_room",
-        "a leader with an exhausted disk proposes trims, which expire keys (R104)",
     ),
     (
         "voters_take_turns_without_a_pause",

@@ -10,7 +10,7 @@ use raftkv_protocol::{
 /// following entries handle the rest; the leader proposes ticks for this purpose.
 pub const EXPIRIES_PER_ENTRY: usize = 1000;
 
-pub(super) const KEY_BYTES_PER_EXPIRY: usize = 256;
+const KEY_BYTES_PER_EXPIRY: usize = 256;
 
 /// Rules of one cluster version.
 #[derive(Debug)]
@@ -93,6 +93,8 @@ pub(super) struct Rules {
     pub(super) has_digests: bool,
     /// True if snapshots erase trimmed values in the files of history. Older builds would give the zeros to an archive.
     pub(super) erases_history: bool,
+    /// True if the files of history that have no events are deleted. Older builds would take their absence for damage.
+    pub(super) drops_empty_history: bool,
     /// Base of the limit for the bytes that a transaction examines (`apply/txn/work.rs`).
     pub(super) max_examined_bytes: u64,
 }
@@ -138,6 +140,7 @@ impl Rules {
         repeats_reads_and_refusals: false,
         has_digests: false,
         erases_history: false,
+        drops_empty_history: false,
         max_examined_bytes: u64::MAX,
     };
 
@@ -189,6 +192,12 @@ impl Rules {
         ..Rules::V4
     };
 
+    pub(super) const V6: Rules = Rules {
+        version: ClusterVersion::V6,
+        drops_empty_history: true,
+        ..Rules::V5
+    };
+
     /// The part of `expiries_per_entry` that the expiry of a key takes. From cluster version 5 on, long keys count for more.
     pub(super) fn expiry_cost(&self, key: &[u8]) -> usize {
         1 + usize::from(self.version >= ClusterVersion::V5) * (key.len() / KEY_BYTES_PER_EXPIRY)
@@ -218,6 +227,7 @@ impl Rules {
             ClusterVersion::V3 => &Rules::V3,
             ClusterVersion::V4 => &Rules::V4,
             ClusterVersion::V5 => &Rules::V5,
+            ClusterVersion::V6 => &Rules::V6,
             _ => {
                 unreachable!("data of the unknown cluster version {version} is refused before it is applied")
             }

@@ -203,7 +203,7 @@ fn a_new_backup_takes_the_place_of_one_whose_reader_has_gone() {
 }
 
 #[test]
-fn backups_give_way_where_the_disk_is_nearly_full() {
+fn r104_a_low_node_serves_backups() {
     let config = |number| {
         let mut config = tiny(number);
         config.retention.reserve_bytes = 1000;
@@ -214,19 +214,24 @@ fn backups_give_way_where_the_disk_is_nearly_full() {
     cluster.run_until("all nodes are ready", Cluster::all_ready);
     assert!(cluster.call(0, put("k", "v")).outcome.is_ok());
     let place = begin(&mut cluster, 0).next.expect("parts follow");
-    cluster.measure(0, 999);
-    let refused = [
-        go_on(&mut cluster, 0, &place),
-        cluster.call(0, Request::Backup(BackupRequest::Begin)),
-    ];
-    for refused in refused {
-        assert_eq!(code(&refused), Some(ErrorCode::NoSpace));
+    (0..3).for_each(|machine| cluster.measure(machine, 999));
+    let mut last = place;
+    while let Ok(Answer::Backup(BackupPiece { next: Some(next), .. })) = go_on(&mut cluster, 0, &last).outcome
+    {
+        last = next;
     }
-    cluster.measure(0, 1 << 40);
+    assert!(cluster.log_events.iter().any(|(_, event)| matches!(
+        event,
+        LogEvent::BackupEnded {
+            is_complete: true,
+            ..
+        }
+    )));
+    let again = go_on(&mut cluster, 0, &last);
     assert_eq!(
-        code(&go_on(&mut cluster, 0, &place)),
+        code(&again),
         Some(ErrorCode::BadRequest),
-        "it was given up"
+        "a complete backup keeps its files"
     );
     begin(&mut cluster, 0);
 }

@@ -20,7 +20,7 @@ fn wait_for(cluster: &mut Cluster, machine: usize, expected: Gate) {
     });
 }
 
-fn ends_of_watches(cluster: &mut Cluster, machine: usize) -> usize {
+pub(super) fn ends_of_watches(cluster: &mut Cluster, machine: usize) -> usize {
     let outputs = cluster.take_unanswered(machine).into_iter();
     outputs
         .filter(|output| matches!(output, Output::EndWatches(_)))
@@ -28,7 +28,7 @@ fn ends_of_watches(cluster: &mut Cluster, machine: usize) -> usize {
 }
 
 /// Checks that a write, a read and a watch are refused without any wait.
-fn assert_refuses_at_once(cluster: &mut Cluster, machine: usize, expected: ErrorCode) {
+pub(super) fn assert_refuses_at_once(cluster: &mut Cluster, machine: usize, expected: ErrorCode) {
     let watch = Request::Watch(WatchRequest {
         start: WatchStart::Revision(Revision(1)),
         ..WatchRequest::new(KeySpan::all())

@@ -10,6 +10,7 @@ mod claims;
 mod cluster;
 mod cluster_version;
 mod consistency;
+mod disk_states;
 mod divergence;
 mod fencing;
 mod flushes;

@@ -133,7 +133,7 @@ fn leader_without_room_stays_while_no_successor_could_store_its_vote() {
     followers
         .into_iter()
         .for_each(|machine| cluster.stall_disk(machine));
-    cluster.measure(leader, 0);
+    cluster.measure(leader, cluster.settings(leader).retention.reserve_bytes - 1);
     cluster.run_for(Duration::from_secs(3));
     assert_eq!((cluster.leader(), elections(&cluster)), (Some(leader), before));
     followers
@@ -386,7 +386,7 @@ fn leader_without_room_does_not_hand_over_to_a_stuck_voter() {
         cluster.slow_down(follower, is_flush, FOR_GOOD);
     }
     load(&mut cluster, leader, 10);
-    cluster.measure(leader, 0);
+    cluster.measure(leader, cluster.settings(leader).retention.reserve_bytes - 1);
     let before = elections(&cluster);
     cluster.run_for(Duration::from_secs(30));
     assert_eq!(elections(&cluster), before);

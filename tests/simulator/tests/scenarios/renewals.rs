@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Answer, Command, ErrorCode, Force, LeaseId, MemberCommand, Request};
+use raftkv_protocol::{Answer, Command, Force, LeaseId, MemberCommand, Request};
 
-use super::cluster::{Cluster, Moves, code, config, delete, name, put, put_with_ttl};
+use super::cluster::{Cluster, Moves, config, name, put};
 use super::tenure::{granted, lease, write};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::Token;
@@ -358,66 +358,4 @@ fn a_prolonged_lease_gets_promises_only_after_a_renewal_in_the_log() {
     assert!(is_promised(&mut cluster));
     restart(&mut cluster);
     assert!(remaining_ms(&mut cluster, id) > 9_900);
-}
-
-#[test]
-fn a_leader_with_an_exhausted_disk_proposes_nothing_until_it_has_space() {
-    let (mut cluster, leader, id) = nodes_with_lease(1, 5_000);
-    let measure = |cluster: &mut Cluster, bytes| {
-        let for_merges = 1 << 30;
-        cluster.tell(leader, Input::FreeSpace { bytes, for_merges });
-    };
-    let entries = |cluster: &Cluster| cluster.logged(leader, |_| true);
-    measure(&mut cluster, 1 << 20);
-    cluster.run_for(SECOND);
-    let before = entries(&cluster);
-    for request in [renewal(id), delete("k")] {
-        assert_eq!(code(&cluster.call(leader, request)), Some(ErrorCode::NoSpace));
-    }
-    cluster.run_for(10 * SECOND);
-    assert_eq!(entries(&cluster), before);
-    assert!(lease(&mut cluster, leader, id).is_some());
-    measure(&mut cluster, 200 << 20);
-    cluster.run_for(SECOND);
-    assert!(lease(&mut cluster, leader, id).is_none());
-    assert_eq!(code(&cluster.call(leader, delete("k"))), None);
-}
-
-#[test]
-fn no_trim_expires_a_key_on_an_exhausted_disk() {
-    let (mut cluster, leader, _) = nodes_with_lease(1, 600_000);
-    // The deleted value is worth a trim.
-    for request in [
-        put("old", "value"),
-        delete("old"),
-        put_with_ttl("k", "v", Some(1)),
-    ] {
-        assert_eq!(code(&cluster.call(leader, request)), None);
-    }
-    cluster.run_for(AT_ONCE);
-    let mut revision_with = |bytes| {
-        let for_merges = 1 << 30;
-        cluster.tell(leader, Input::FreeSpace { bytes, for_merges });
-        cluster.run_for(SECOND);
-        cluster.node(leader).store().unwrap().revision().0
-    };
-    assert_eq!([revision_with(1 << 20), revision_with(4 << 30)], [4, 5]);
-}
-
-#[test]
-fn an_exhausted_leader_hands_over_to_a_nearly_full_voter_but_only_once() {
-    let (mut cluster, first, id) = nodes_with_lease(3, 600_000);
-    let run = |cluster: &mut Cluster, others_mib: u64| {
-        for machine in 0..3 {
-            let bytes = if machine == first { 1 } else { others_mib } << 20;
-            let for_merges = 1 << 30;
-            cluster.tell(machine, Input::FreeSpace { bytes, for_merges });
-        }
-        cluster.run_for(60 * SECOND);
-        cluster.node(first).raft().unwrap().term()
-    };
-    run(&mut cluster, 1000);
-    assert_ne!(cluster.leader(), Some(first));
-    assert_eq!(code(&cluster.call(first, renewal(id))), None);
-    assert_eq!(run(&mut cluster, 1), run(&mut cluster, 1));
 }

@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{Command, Consistency, ErrorCode, Keys, Lifetime, Op, Previous, Revision, Txn};
+use raftkv_protocol::archive::ArchiveRequest;
+use raftkv_protocol::{
+    BackupRequest, Command, Consistency, ErrorCode, Keys, Lifetime, Op, Previous, Request, Revision, Txn,
+};
 
 use super::cluster::{Cluster, code, delete, found, get, put};
 use super::flushes::{tiny, write_many};
@@ -12,11 +15,11 @@ use super::tenure::write;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{LogEvent, NodeConfig};
 
-const RESERVE: u64 = 40_000;
+pub(super) const RESERVE: u64 = 40_000;
 const VALUE_BYTES: usize = 10_000;
 
 /// Three nodes with `keys` large values, which are flushed.
-fn filled(keys: usize, change: impl Fn(&mut NodeConfig)) -> Cluster {
+pub(super) fn filled(keys: usize, change: impl Fn(&mut NodeConfig)) -> Cluster {
     let config = |number| {
         let mut config = tiny(number);
         config.retention.history.max_events = 1 << 30;
@@ -33,7 +36,7 @@ fn filled(keys: usize, change: impl Fn(&mut NodeConfig)) -> Cluster {
 }
 
 /// A value that cannot be compressed.
-fn value(letter: u8) -> String {
+pub(super) fn value(letter: u8) -> String {
     let mut random = fastrand::Rng::with_seed(letter.into());
     std::iter::repeat_with(|| random.alphanumeric())
         .take(VALUE_BYTES)
@@ -50,7 +53,7 @@ fn overwrite(cluster: &mut Cluster, keys: usize, letter: u8) {
 }
 
 /// Deletes the first `keys` values in one revision, which it returns.
-fn delete_together(cluster: &mut Cluster, keys: usize) -> Revision {
+pub(super) fn delete_together(cluster: &mut Cluster, keys: usize) -> Revision {
     let keys: Vec<String> = (0..keys).map(|number| format!("large{number}")).collect();
     let deletes = keys.iter().map(|key| Op::Delete {
         keys: Keys::One(key.as_bytes()),
@@ -229,7 +232,7 @@ fn a_follower_without_room_says_so_votes_and_catches_up_once_there_is_room() {
 }
 
 /// The leader of a cluster, and its followers.
-fn roles(cluster: &Cluster) -> (usize, [usize; 2]) {
+pub(super) fn roles(cluster: &Cluster) -> (usize, [usize; 2]) {
     let leader = cluster.leader().unwrap();
     (leader, [(leader + 1) % 3, (leader + 2) % 3])
 }
@@ -242,7 +245,7 @@ fn leave(cluster: &mut Cluster, machines: &[usize], bytes: u64) {
     cluster.run_for(Duration::from_millis(10));
 }
 
-fn problem(cluster: &Cluster, machine: usize) -> String {
+pub(super) fn problem(cluster: &Cluster, machine: usize) -> String {
     let status = cluster.node(machine).status(cluster.now);
     status.not_ready_because.unwrap_or_default()
 }
@@ -257,13 +260,13 @@ fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
     };
     report(&mut cluster, followers[0], RESERVE - 1);
     assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
-    report(&mut cluster, followers[1], 0);
+    report(&mut cluster, followers[1], RESERVE / 2);
     let refusal = cluster.call(followers[0], put("k", "w")).outcome.unwrap_err();
     assert_eq!(refusal.code, ErrorCode::NoSpace);
     assert!(refusal.message.contains("no majority of the voters has room"));
     assert!(problem(&cluster, leader).contains("no majority of the voters has room"));
 
-    report(&mut cluster, followers[0], 0);
+    report(&mut cluster, followers[0], RESERVE / 2);
     let deleted = delete_together(&mut cluster, 3);
     cluster.run_for(Duration::from_secs(1));
     for follower in followers {
@@ -277,81 +280,6 @@ fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
     cluster.measure(leader, 100 * RESERVE);
     cluster.run_for(Duration::from_secs(1));
     assert_eq!(cluster.node(leader).store().unwrap().oldest_kept(), deleted);
-}
-
-#[test]
-fn a_put_waits_for_the_space_that_recent_writes_return() {
-    let mut cluster = filled(1, |_| {});
-    let (leader, _) = roles(&cluster);
-    let large = || put("large0", &value(b'y'));
-    let room_for_one = 2 * RESERVE + 20_000;
-    cluster.measure(leader, room_for_one);
-    assert!(cluster.call(leader, large()).outcome.is_ok());
-    cluster.measure(leader, RESERVE + RESERVE / 2);
-    let waiting = cluster.ask(leader, large());
-    cluster.run_for(Duration::from_millis(100));
-    cluster.measure(leader, room_for_one);
-    assert_eq!(code(&cluster.wait(waiting)), None);
-
-    cluster.measure(leader, RESERVE + RESERVE / 2);
-    for longest_ms in [600, 10] {
-        let asked = cluster.now;
-        assert_eq!(code(&cluster.call(leader, large())), Some(ErrorCode::NoSpace));
-        assert!(cluster.now.since(asked) < Duration::from_millis(longest_ms));
-    }
-}
-
-#[test]
-fn a_burst_of_puts_takes_turns_for_the_space_and_none_is_told_that_the_disk_is_full() {
-    let mut cluster = filled(1, |_| {});
-    let (leader, _) = roles(&cluster);
-    let room_for_one = 2 * RESERVE + 20_000;
-    cluster.measure(leader, room_for_one);
-    let burst = [(); 8].map(|()| cluster.ask(leader, put("large0", &value(b'y'))));
-    for _ in &burst {
-        cluster.run_for(Duration::from_millis(110));
-        cluster.measure(leader, room_for_one);
-    }
-    assert_eq!(burst.map(|call| code(&cluster.wait(call))), [None; 8]);
-}
-
-#[test]
-fn history_gives_way_to_a_put_on_a_disk_that_is_not_nearly_full() {
-    let mut cluster = filled(1, |_| {});
-    let (leader, _) = roles(&cluster);
-    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
-    cluster.measure(leader, RESERVE + RESERVE / 2);
-    let waiting = cluster.ask(leader, put("large0", &value(b'y')));
-    for _ in 0..2 {
-        cluster.run_for(Duration::from_millis(100));
-        cluster.measure(leader, RESERVE + RESERVE / 2);
-    }
-    let store = cluster.node(leader).store().unwrap();
-    assert_eq!(store.oldest_kept(), store.revision());
-    assert!(cluster.answer(waiting).is_none());
-    cluster.measure(leader, 3 * RESERVE);
-    assert_eq!(code(&cluster.wait(waiting)), None);
-}
-
-#[test]
-fn a_put_takes_only_the_history_that_it_needs_and_none_if_all_is_too_little() {
-    let oldest_kept = |keys, value_bytes| {
-        let mut cluster = filled(keys, |config| config.limits.value_bytes = value_bytes);
-        let (leader, _) = roles(&cluster);
-        cluster.measure(leader, RESERVE + RESERVE / 2);
-        cluster.ask(leader, put("k", &"v".repeat(value_bytes)));
-        let oldest = |cluster: &Cluster| cluster.node(leader).store().unwrap().oldest_kept().0;
-        // A server measures after each flush, so it sees the space of a trim before it decides on the next one.
-        for _ in 0..2000 {
-            cluster.run_for(Duration::from_micros(100));
-            // Each revision takes about twice the size of its value.
-            let freed_bytes = oldest(&cluster).saturating_sub(2) * 2 * VALUE_BYTES as u64;
-            cluster.measure(leader, RESERVE + RESERVE / 2 + freed_bytes);
-        }
-        oldest(&cluster)
-    };
-    assert!((2..15).contains(&oldest_kept(30, VALUE_BYTES)));
-    assert_eq!(oldest_kept(3, 5 * VALUE_BYTES), 1);
 }
 
 #[test]
@@ -375,27 +303,6 @@ fn a_small_put_is_accepted_beside_a_large_one_that_is_refused() {
 }
 
 #[test]
-fn a_put_outlasts_a_short_lack_of_room_at_the_leader_or_its_followers() {
-    let mut cluster = filled(1, |_| {});
-    let (leader, followers) = roles(&cluster);
-    for machines in [&followers[..], &[followers[0], followers[1], leader]] {
-        let measure = |cluster: &mut Cluster, bytes| {
-            machines
-                .iter()
-                .for_each(|machine| cluster.measure(*machine, bytes));
-            cluster.run_for(Duration::from_millis(100));
-        };
-        measure(&mut cluster, RESERVE - 1);
-        let waiting = cluster.ask(leader, put("k", "v"));
-        cluster.run_for(Duration::from_millis(100));
-        assert!(cluster.answer(waiting).is_none());
-        measure(&mut cluster, 10 * RESERVE);
-        assert_eq!(code(&cluster.wait(waiting)), None);
-        cluster.measure(leader, 10 * RESERVE);
-    }
-}
-
-#[test]
 fn an_update_needs_room_for_the_value_that_it_keeps() {
     let mut cluster = filled(1, |_| {});
     let (leader, _) = roles(&cluster);
@@ -413,21 +320,6 @@ fn an_update_needs_room_for_the_value_that_it_keeps() {
         cluster.measure(leader, RESERVE + beyond_reserve);
         assert_eq!(code(&cluster.call(leader, write(&txn))), refusal);
     }
-}
-
-#[test]
-fn r104_a_leader_that_refuses_deletes_does_not_recommend_them() {
-    let mut cluster = filled(1, |_| {});
-    let (leader, followers) = roles(&cluster);
-    for follower in followers {
-        cluster.measure(follower, RESERVE - 1);
-    }
-    cluster.run_for(Duration::from_millis(10));
-    assert!(problem(&cluster, leader).contains("deletes still work"));
-    let (bytes, for_merges) = (0, RESERVE);
-    cluster.tell(leader, Input::FreeSpace { bytes, for_merges });
-    let problem = problem(&cluster, leader);
-    assert!(problem.contains("all writes are refused"), "{problem}");
 }
 
 #[test]
@@ -467,7 +359,7 @@ fn r104_a_put_that_was_accepted_before_the_reports_blocks_no_delete() {
 }
 
 /// A follower with less than half of its reserve has missed a put. The leader's log keeps that entry.
-fn with_stopped_follower(is_damaged: bool) -> (Cluster, usize) {
+pub(super) fn with_stopped_follower(is_damaged: bool) -> (Cluster, usize) {
     const LARGE_RESERVE: u64 = 4_000_000;
     let mut cluster = filled(10, |config| {
         config.retention.reserve_bytes = LARGE_RESERVE;
@@ -578,37 +470,18 @@ fn history_gives_way_to_a_flush_that_finds_the_disk_full() {
 }
 
 #[test]
-fn a_flush_waits_for_room_while_its_leader_serves_reads() {
+fn a_flush_waits_for_room_while_its_node_serves_stale_reads() {
     let (mut cluster, leader) = with_full_disk_in_a_flush(0);
     let pending = |cluster: &Cluster| pending_flushes(cluster, leader);
-    assert_eq!((cluster.leader(), pending(&cluster)), (Some(leader), 1));
-    assert!(found(&cluster.call(leader, get("b", Consistency::Linearizable))).is_some());
-    assert_eq!(code(&cluster.call(leader, delete("a"))), Some(ErrorCode::NoSpace));
+    assert_eq!((cluster.leader(), pending(&cluster)), (None, 1));
+    assert!(found(&cluster.call(leader, get("a", Consistency::Stale))).is_some());
+    let backup = Request::Backup(BackupRequest::Archive(ArchiveRequest::BeginStale));
+    for request in [delete("a"), backup] {
+        assert_eq!(code(&cluster.call(leader, request)), Some(ErrorCode::NoSpace));
+    }
     (1..3).for_each(|next| cluster.resume_disk((leader + next) % 3));
     cluster.leave_free(leader, 100 * RESERVE);
     cluster.run_until("the flush", |cluster| pending(cluster) == 0);
-    cluster.measure(leader, 100 * RESERVE);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
     assert_eq!(code(&cluster.call(leader, put("a", "again"))), None);
-}
-
-#[test]
-fn a_follower_without_room_for_a_merge_stores_only_a_few_deletes() {
-    // The last entries have three blocks.
-    let reserve = 64 * 3 * 4096;
-    let mut cluster = filled(0, |config| config.retention.reserve_bytes = reserve);
-    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
-    let last = |cluster: &Cluster, machine| cluster.node(machine).raft().unwrap().last().index;
-    let (bytes, for_merges) = (reserve / 9, reserve);
-    cluster.tell(follower, Input::FreeSpace { bytes, for_merges });
-    let before = last(&cluster, follower);
-    for _ in 0..4 {
-        assert_eq!(code(&cluster.call(leader, delete("k"))), None);
-        cluster.run_for(Duration::from_millis(50));
-    }
-    cluster.run_for(Duration::from_secs(5));
-    assert_eq!(last(&cluster, follower).distance_from(before), 3);
-    cluster.measure(follower, 100 * reserve);
-    cluster.run_until("it catches up", |cluster| {
-        last(cluster, follower) == last(cluster, leader)
-    });
 }

@@ -24,15 +24,20 @@ fn with_large_lease() -> Cluster {
     let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 90);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);
-    let keys: Vec<_> = (0..KEYS).map(|number| format!("key{number:04}")).collect();
+    attach_keys(&mut cluster, LEASE, "key");
+    cluster
+}
+
+fn attach_keys(cluster: &mut Cluster, lease: LeaseId, prefix: &str) {
+    let keys: Vec<_> = (0..KEYS).map(|number| format!("{prefix}{number:04}")).collect();
     let puts = keys.iter().map(|key| Op::Put {
         key: key.as_bytes(),
         value: b"",
-        lifetime: Lifetime::Lease(LEASE),
+        lifetime: Lifetime::Lease(lease),
         previous: Previous::Unwanted,
     });
     let grant = Command::GrantLease {
-        id: Some(LEASE),
+        id: Some(lease),
         ttl_ms: 3_600_000,
     };
     let attach = Command::Txn(Txn {
@@ -43,7 +48,6 @@ fn with_large_lease() -> Cluster {
         assert!(cluster.call(0, write(&command)).outcome.is_ok());
     }
     cluster.run_until("all nodes have the same state", hashes_agree);
-    cluster
 }
 
 /// Lets the node apply the first step of a revocation, and no further one.
@@ -121,4 +125,23 @@ fn a_node_that_is_killed_within_a_delete_repeats_all_of_it() {
         "{response:?}"
     );
     assert_eq!(response.header.revision.0, before.0 + 1);
+}
+
+#[test]
+fn a_read_is_served_between_two_large_deletes() {
+    let mut cluster = with_large_lease();
+    let (leader, second) = (cluster.leader().expect("a leader"), LeaseId(8));
+    attach_keys(&mut cluster, second, "other");
+    let follower = cluster.follower();
+    stop_within_revocation(&mut cluster, follower);
+    let later = cluster.call(leader, write(&Command::RevokeLease { id: second }));
+    assert!(later.outcome.is_ok());
+    let read = cluster.ask(follower, get("other0000", Consistency::Stale));
+    cluster.run_for(Duration::from_millis(100));
+    cluster.end_silence_of_base();
+    assert!(
+        found(&cluster.wait(read)).is_some(),
+        "it has waited for both deletes"
+    );
+    cluster.run_until("all nodes have the same state", hashes_agree);
 }

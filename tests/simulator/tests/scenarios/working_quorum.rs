@@ -17,7 +17,7 @@ use super::sites::place;
 const FAULTS: [fn(&mut Cluster, usize); 2] = [Cluster::stall_disk, fill_disk];
 
 fn fill_disk(cluster: &mut Cluster, machine: usize) {
-    cluster.measure(machine, 1 << 20);
+    cluster.measure(machine, cluster.settings(machine).retention.reserve_bytes / 4);
 }
 
 /// Leaves too little space for a quorum, but enough to follow the log.
@@ -304,7 +304,7 @@ fn r64_a_restarted_learner_reports_no_room_before_it_has_measured() {
     let mut cluster = one_and_a_joiner();
     nearly_fill_disk(&mut cluster, 1);
     add_and_wait(&mut cluster, 0, 1);
-    cluster.slow_down(1, |input| matches!(input, Input::FreeSpace { .. }), FOR_GOOD);
+    cluster.slow_down(1, |input| matches!(input, Input::FreeSpace(_)), FOR_GOOD);
     cluster.start(1);
     cluster.run_for(Duration::from_secs(1));
     nearly_fill_disk(&mut cluster, 1);

@@ -4,16 +4,17 @@ mod deletes;
 mod followers;
 mod giving_way;
 mod snapshots;
+mod states;
 mod taken;
+mod volumes;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{ErrorKind, Write};
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 use raftkv_harness::{Cluster, Deadline, HttpClient, Links, Node, incompressible, skip, wait_for};
+use raftkv_tests::small_disk::SmallDisk;
 
 /// Size of the disk, enough for a new node and little more, and its size after the extension.
 const SMALL_MIB: u32 = 160;
@@ -45,53 +46,12 @@ const WITHOUT_RESERVE: [&str; 8] = [
 ];
 const PATIENCE_SECONDS: u64 = 60;
 
-/// File system in memory, unmounted when dropped.
-struct SmallDisk {
-    path: PathBuf,
-}
-
-impl SmallDisk {
-    /// Mounts a file system. If this is not permitted, skips the test and returns `None`.
-    fn mount(path: &Path) -> Option<SmallDisk> {
-        std::fs::create_dir_all(path).expect("a directory to mount on");
-        match mount(path, &format!("size={SMALL_MIB}m")) {
-            Ok(()) => Some(SmallDisk {
-                path: path.to_owned(),
-            }),
-            Err(reason) => {
-                skip(format!("no file system can be mounted here ({reason})"));
-                None
-            }
-        }
-    }
-
-    fn grow(&self) {
-        mount(&self.path, &format!("remount,size={LARGE_MIB}m")).expect("what was mounted can be remounted");
-    }
-}
-
-fn mount(path: &Path, options: &str) -> Result<(), String> {
-    let output = Command::new("mount")
-        .args(["-t", "tmpfs", "-o", options, "tmpfs"])
-        .arg(path)
-        .output();
-    let output = output.map_err(|error| error.to_string())?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // The unmount is lazy, because the server may still be ending. The mount point disappears when it has
-        // ended.
-        let _ = Command::new("umount")
-            .arg("-l")
-            .arg(&self.path)
-            .stderr(Stdio::null())
-            .status();
-    }
+/// Mounts a file system in memory. If this is not permitted, skips the test and returns `None`.
+fn mount(path: &Path) -> Option<SmallDisk> {
+    let mounted = SmallDisk::in_memory(path, SMALL_MIB);
+    mounted
+        .map_err(|reason| skip(format!("no file system can be mounted here ({reason})")))
+        .ok()
 }
 
 /// Writes large values until the node refuses them or dies, and returns the acknowledged ones.
@@ -143,7 +103,7 @@ fn assert_all_there(node: &Node, acknowledged: &[(String, u64)]) {
 #[test]
 fn full_disk_costs_no_acknowledged_write() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &WITHOUT_RESERVE);
-    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+    let Some(disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
     cluster.start_all();
@@ -151,7 +111,7 @@ fn full_disk_costs_no_acknowledged_write() {
     let acknowledged = fill(cluster.node(0));
     assert!(cluster.node(0).is_running(), "{}", cluster.node(0).output_tail());
     cluster.kill9_all();
-    disk.grow();
+    disk.resize(LARGE_MIB);
     cluster.start_all();
     cluster.wait_until_ready();
     assert_all_there(cluster.node(0), &acknowledged);
@@ -169,7 +129,7 @@ fn full_disk_costs_no_acknowledged_write() {
 #[test]
 fn full_disk_of_one_node_does_not_stop_the_others() {
     let mut cluster = Cluster::prepare_with(3, Links::Direct, &WITHOUT_RESERVE);
-    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+    let Some(disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
     cluster.start_all();
@@ -190,7 +150,7 @@ fn full_disk_of_one_node_does_not_stop_the_others() {
         acknowledged.push((key, reply.revision().expect("a revision")));
     }
     cluster.node_mut(0).kill9();
-    disk.grow();
+    disk.resize(LARGE_MIB);
     cluster.node_mut(0).start();
     cluster.wait_until_ready();
     cluster.wait_until_caught_up();
@@ -202,20 +162,22 @@ fn full_disk_of_one_node_does_not_stop_the_others() {
 /// Starts one node with a reserve on a small disk; `None` if the disk cannot be mounted.
 fn node_with_reserve() -> Option<(Cluster, SmallDisk)> {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &WITH_RESERVE);
-    let disk = SmallDisk::mount(&cluster.data_directory(0))?;
+    let disk = mount(&cluster.data_directory(0))?;
     cluster.start_all();
     cluster.wait_until_ready();
     Some((cluster, disk))
 }
 
-/// Retries a put until it succeeds. Only refusals for lack of space are retried, until the deadline.
+/// Retries a put until it succeeds. Only refusals for lack of space are retried, `no_space` until the deadline.
 fn put_patiently(node: &Node, key: &str, value: &str, patience: Deadline) -> Result<u64, String> {
     loop {
         let reply = node.http().set(key, value).expect("an answer");
         match (reply.status, reply.code()) {
             (200, _) => return Ok(reply.revision().expect("a revision")),
             (503, Some("no_space")) if patience.has_passed() => return Err(reply.body.to_string()),
-            (503, Some("no_space")) => std::thread::sleep(Duration::from_millis(20)),
+            (503, Some("no_space")) | (_, Some("overloaded")) => {
+                std::thread::sleep(Duration::from_millis(20))
+            }
             _ => panic!("{key}: {} {}", reply.status, reply.body),
         }
     }
@@ -292,45 +254,30 @@ fn puts_are_refused_before_the_disk_is_full_and_taken_again_when_keys_were_delet
     assert_never_stopped(cluster.node(0));
 }
 
-fn free_mib(disk: &SmallDisk) -> u64 {
-    df(disk, "avail")
-}
-
-/// A column of `df`; sizes are in MiB.
-fn df(disk: &SmallDisk, column: &str) -> u64 {
-    let output = Command::new("df")
-        .args(["-BM", &format!("--output={column}")])
-        .arg(&disk.path)
-        .output();
-    let output = String::from_utf8(output.expect("df runs").stdout).expect("text");
-    let free = output
-        .lines()
-        .last()
-        .expect("a line")
-        .trim()
-        .trim_end_matches('M');
-    free.parse().expect("a number")
-}
-
 /// Short version of `bench/deleted-keys.sh`.
 #[test]
 fn the_room_of_deleted_keys_comes_back_without_further_writes() {
-    let Some((cluster, disk)) = node_with_reserve() else {
+    // By default history may keep a quarter of the volume.
+    let flags = [&WITH_RESERVE[..], &["--history-mib", "8"]].concat();
+    let mut cluster = Cluster::prepare_with(1, Links::Direct, &flags);
+    let Some(disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
-    let empty = free_mib(&disk);
+    cluster.start_all();
+    cluster.wait_until_ready();
+    let empty = disk.free_mib();
     let value = incompressible(64 << 10);
     let mut acknowledged = fill_up_to_the_reserve(cluster.node(0), &value);
-    let full = free_mib(&disk);
+    let full = disk.free_mib();
     let last = acknowledged.pop_last().expect("some keys fitted");
     for key in acknowledged.keys() {
         let reply = cluster.node(0).http().delete(key).expect("an answer");
         assert_eq!(reply.status, 200, "{key}: {}", reply.body);
     }
-    // History may keep before-images of the last deletes, of up to half the reserve.
+    // History may keep before-images of the last deletes.
     let enough = full + (empty - full) / 2;
     wait_for("the free space", Deadline::seconds(PATIENCE_SECONDS), || {
-        let free = free_mib(&disk);
+        let free = disk.free_mib();
         let reported = || {
             let files = Command::new("du").arg("-ak").arg(&disk.path).output();
             let files = String::from_utf8(files.expect("du runs").stdout).expect("text");
@@ -342,23 +289,6 @@ fn the_room_of_deleted_keys_comes_back_without_further_writes() {
     });
     assert_all_there(cluster.node(0), &[last]);
     assert_never_stopped(cluster.node(0));
-}
-
-/// Grows a file until at most `mib` are free. Removing the file frees the space again.
-///
-/// The node can write meanwhile, so each step takes only a part of what is left.
-fn leave_mib(disk: &SmallDisk, mib: u64) -> PathBuf {
-    let path = disk.path.join("of another program");
-    let file = File::options().append(true).create(true).open(&path);
-    let mut file = file.expect("the directory is writable");
-    while let excess @ 1.. = free_mib(disk).saturating_sub(mib) {
-        let step = vec![1; (excess.min(8) << 20) as usize];
-        match file.write_all(&step) {
-            Err(error) if error.kind() != ErrorKind::StorageFull => panic!("{}: {error}", path.display()),
-            _ => {}
-        }
-    }
-    path
 }
 
 #[test]
@@ -378,11 +308,11 @@ fn small_values_written_over_large_ones_return_their_space_on_a_nearly_full_disk
             .expect("small values need little space");
     }
     // The free space is below the reserve, so the node gives up history and with it the large values.
-    let taken = leave_mib(&disk, 20);
+    let taken = disk.leave_mib(20);
     wait_for("the space", Deadline::seconds(PATIENCE_SECONDS), || {
         // They took 32 MiB, and their events as much again. The log stays.
         let of_others = taken.metadata().expect("the file").len() >> 20;
-        let used = u64::from(SMALL_MIB) - free_mib(&disk) - of_others;
+        let used = u64::from(SMALL_MIB) - disk.free_mib() - of_others;
         (used <= 12).then_some(()).ok_or(used)
     });
     for number in 0..500 {

@@ -12,7 +12,7 @@ pub struct Alarms {
     pub no_space: Vec<MemberId>,
     /// The members whose data differs. A node in quarantine names only itself.
     pub corrupt: Vec<MemberId>,
-    /// Whether puts are refused for the disks of other members.
+    /// Whether puts are refused, because no quorum has enough space.
     pub refuses_puts: bool,
 }
 

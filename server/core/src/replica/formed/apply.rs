@@ -1,7 +1,7 @@
 //! Carries out a `Ready` of the consensus core: writes, messages, reads, and the entries to apply.
 
 use raftkv_protocol::{CheckedCommand, Command, PeerMessage, decode_command};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{EntryId, EntryKind, Envelope, Ready, RoleName, Time, Transition};
 
 use super::Formed;
@@ -131,11 +131,14 @@ impl Formed {
     }
 
     /// Applies committed entries in order and answers the clients that wait for them. Stops at an entry that
-    /// needs a record which is not in memory, or room in the memtables.
+    /// needs a record which is not in memory, or room in the memtables. Also stops after a sweep: no read is served during
+    /// one, so a series of them would otherwise hold up all reads until its end.
     pub(super) fn apply_waiting(&mut self, now: Time, out: &mut Outbox) {
         let (mut last, mut waiting) = (None, None);
         let mut prefetched: usize = 0;
-        while let Some(entry) = self.unapplied.front() {
+        while !self.lookups.come_first()
+            && let Some(entry) = self.unapplied.front()
+        {
             if prefetched == 0 {
                 self.core.store.prefetch(self.unapplied.iter());
                 prefetched = PREFETCHED_AT_ONCE;
@@ -148,9 +151,10 @@ impl Formed {
             if self.core.store.ends_events_before(entry)
                 && let Some(events) = self.core.store.take_events()
             {
+                self.flushes.note_recorded(&events);
                 out.push(Output::Record(events));
             }
-            let event_bytes = self.core.store.event_bytes();
+            let (event_bytes, is_sweep) = (self.core.store.event_bytes(), self.core.store.is_within_entry());
             let Applied::Done(outcome) = self.core.store.apply(entry) else {
                 let index = entry.id.index;
                 if self.skip_unanswered_read() {
@@ -173,12 +177,16 @@ impl Formed {
             self.integrity.applied(&mut self.core, now, id);
             self.writes.applied(&self.core, id, outcome, out);
             last = Some(id.index);
+            if is_sweep && !mutant("reads_starve_between_sweeps") {
+                self.lookups.sweep_ended();
+            }
         }
         let waited = self.delays.follow_first(now, waiting, last);
         let Some(last) = last else { return };
         self.writes.progressed(now, last, waited);
         self.core.clock.applied(last, self.core.store.log_time_us(), now);
         if let Some(events) = self.core.store.take_events() {
+            self.flushes.note_recorded(&events);
             out.push(Output::Record(events));
         }
         self.flushes.batch_applied(&self.core, out);

@@ -1,16 +1,16 @@
-//! Closes the gate of a node that has no outage, but cannot follow its cluster: it has no leader, or its disk hangs.
+//! Closes the gate of a node that has no outage, but cannot follow its cluster: it has no leader, or its disk hangs
+//! or is full.
 //!
 //! Such a node still has a sound state, so it answers stale reads. Everything else would wait in vain, and its watches
 //! would be silent. So it ends them, and refuses each call that needs the leader.
 
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure, Response};
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_protocol::{ErrorCode, Failure};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{RoleName, Time};
 
 use super::Formed;
-use crate::replica::shared::core::Core;
 use crate::replica::shared::mode::Gate;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Hop, Output};
@@ -42,60 +42,70 @@ impl Following {
             Following::Yes | Following::Leaderless | Following::Stalled => Time::NEVER,
         }
     }
-
-    /// The failure of all watches; `None`: they can continue.
-    pub(super) fn end_of_watches(self) -> Option<Failure> {
-        match self {
-            Following::Yes | Following::Electing(_) => None,
-            Following::Leaderless => Some(Failure::new(ErrorCode::NoLeader, LEADERLESS)),
-            Following::Stalled => Some(Failure::new(ErrorCode::NotServing, STALLED)),
-        }
-    }
-
-    fn refusal(self, core: &Core, hop: Hop) -> Response {
-        match (self, hop) {
-            // The forwarding node tries again when it knows the real leader.
-            (_, Hop::Last) => core.refusal(
-                ErrorCode::NotLeader,
-                "this node is not the leader; nothing was proposed",
-            ),
-            (Following::Stalled, Hop::First) => core.refusal(ErrorCode::NotServing, STALLED),
-            (_, Hop::First) => core.no_leader_in_time(),
-        }
-    }
 }
 
 impl Formed {
     /// The gate, unless the mode has an outage.
     pub(in crate::replica) fn gate(&self) -> Gate {
-        match self.following {
-            Following::Yes | Following::Electing(_) => Gate::Open,
-            Following::Leaderless => Gate::Leaderless,
-            Following::Stalled => Gate::Stalled,
-        }
+        self.gate
+    }
+
+    /// The failure of all watches, and of the calls that need the leader; `None`: the gate is open.
+    pub(super) fn closed_because(&self) -> Option<Failure> {
+        let (code, message) = match self.gate {
+            Gate::Leaderless if self.core.space.is_full() => (ErrorCode::NoLeader, self.why_full()),
+            Gate::Leaderless => (ErrorCode::NoLeader, LEADERLESS.to_owned()),
+            Gate::Full => (ErrorCode::NotServing, self.why_full()),
+            Gate::Stalled => (ErrorCode::NotServing, STALLED.to_owned()),
+            Gate::Open | Gate::Opening | Gate::Closed(_) => return None,
+        };
+        Some(Failure::new(code, message))
     }
 
     /// Finds out whether the node follows its cluster. If not, it ends all that waits for the leader.
     pub(super) fn keep_gate(&mut self, now: Time, out: &mut Outbox) {
-        let (before, following) = (self.following, self.following_at(now));
-        self.following = following;
-        if self.gate() == Gate::Open {
+        self.following = self.following_at(now);
+        let is_full = self.core.space.is_full() && !mutant("full_node_keeps_its_clients");
+        let gate = match self.following {
+            Following::Leaderless => Gate::Leaderless,
+            _ if is_full => Gate::Full,
+            Following::Stalled => Gate::Stalled,
+            Following::Yes | Following::Electing(_) => Gate::Open,
+        };
+        let before = std::mem::replace(&mut self.gate, gate);
+        let Some(failure) = self.closed_because() else {
             return;
-        }
-        if following != before {
-            if following == Following::Leaderless {
+        };
+        if gate != before {
+            if gate == Gate::Leaderless {
                 mark("watches ended, no leader is known");
             }
-            let failure = following.end_of_watches().expect("the gate is closed");
-            out.push(Output::EndWatches(failure));
+            out.push(Output::EndWatches(failure.clone()));
         }
-        let writes = match following {
+        let writes = match gate {
+            Gate::Leaderless => self.writes.take_unproposed(),
             // A renewal needs no disk (R106), and its client may have no time left to find another node.
-            Following::Stalled => self.writes.take_all_but_renewals(),
-            _ => self.writes.take_unproposed(),
+            _ => self.writes.take_all_but_renewals(),
         };
-        for ticket in self.reads.take_waiting().into_iter().chain(writes) {
-            let refusal = following.refusal(&self.core, ticket.hop);
+        let reads = self
+            .reads
+            .take_waiting()
+            .into_iter()
+            .map(|ticket| (ticket, false));
+        for (ticket, is_write) in reads.chain(writes.into_iter().map(|ticket| (ticket, true))) {
+            let refusal = match (gate, ticket.hop) {
+                // The forwarding node tries again when it knows the real leader.
+                (_, Hop::Last) => self.core.refusal(
+                    ErrorCode::NotLeader,
+                    "this node is not the leader; nothing was proposed",
+                ),
+                (Gate::Leaderless, Hop::First) if !is_full => self.core.no_leader_in_time(),
+                // As far as this node knows, no other one can do better. That is the case of a single node.
+                (Gate::Leaderless, Hop::First) if is_write => {
+                    self.core.refusal(ErrorCode::NoSpace, &failure.message)
+                }
+                (_, Hop::First) => self.core.refusal(failure.code, &failure.message),
+            };
             out.answer(ticket, refusal);
         }
     }
@@ -117,8 +127,8 @@ impl Formed {
         }
     }
 
-    /// Returns whether this follower can neither store nor apply entries, while its leader works. A leader never closes
-    /// its gate: it gives way if another voter can do better.
+    /// Returns whether this follower can neither store nor apply entries, while its leader works. A leader
+    /// instead gives way if another voter can do better.
     fn is_left_behind(&self, now: Time) -> bool {
         planted!("stalled_follower_keeps_its_clients" => return false);
         let core = &self.core;

@@ -16,10 +16,11 @@ use crate::replica::reading::ranges::AskedPage;
 use crate::replica::reading::reads::{PendingRead, Wanted};
 use crate::replica::reading::{archiving, watches};
 use crate::replica::shared::core::Ending;
+use crate::replica::shared::mode::Gate;
 use crate::replica::shared::outbox::{Asked, Outbox, Ticket};
 use crate::replica::writing::forwarding::Forwarded;
 use crate::replica::writing::writes::WaitingWrite;
-use crate::replica::{LogEvent, Output};
+use crate::replica::{Hop, LogEvent, Output};
 use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
 
 impl Formed {
@@ -32,6 +33,14 @@ impl Formed {
             read: options,
         } = asked;
         match request {
+            // The answer to a change waits until this node has applied it, which a full or stalled one would not do.
+            Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
+                if !self.gate.admits_clients()
+                    && ticket.hop == Hop::First
+                    && let Some(end) = self.closed_because() =>
+            {
+                out.answer(ticket, self.core.refusal(end.code, &end.message));
+            }
             Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
                 if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING =>
             {
@@ -85,7 +94,7 @@ impl Formed {
             Request::History(history) => {
                 self.take_page_request(now, ticket, AskedPage::History(history, options.client), out)
             }
-            Request::Watch(watch) => match self.following.end_of_watches() {
+            Request::Watch(watch) => match self.closed_because() {
                 Some(end) => out.answer(ticket, self.core.refusal(end.code, &end.message)),
                 None => {
                     let read = watches::take_request(&self.core, ticket, watch, out);
@@ -167,7 +176,8 @@ impl Formed {
     /// See [`Replica::local_watch_start`](crate::internal::Replica::local_watch_start).
     pub(in crate::replica) fn local_watch_start(&self, out: &Outbox) -> Option<Header> {
         let is_caught_up = self.starting.has_caught_up() && self.reads.is_caught_up();
-        let follows = self.following == Following::Yes && self.core.raft.leader().is_some();
+        let follows =
+            self.gate == Gate::Open && self.following == Following::Yes && self.core.raft.leader().is_some();
         watches::local_start(&self.core, out).filter(|_| is_caught_up && follows)
     }
 

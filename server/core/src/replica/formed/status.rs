@@ -14,17 +14,13 @@ use crate::replica::shared::core::Core;
 impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
         let (core, role, backlog) = (&self.core, role(&self.core), self.backlog(now));
-        let (shortage, obstacle) = (self.receiving.shortage(core), self.obstacle(now));
-        let shortage = shortage.or_else(|| self.appends.shortage(core));
+        let (shortage, obstacle) = (core.space.is_full().then(|| self.why_full()), self.obstacle(now));
         // The leader stays ready, so that reads and renewals get through while all disks stall.
         let lags =
             backlog.prevents_readiness(role) || (role != RoleName::Leader && core.waits.is_log_stuck(now));
         let ready = shortage.is_none() && obstacle.is_none() && !lags;
-        // That explanation offers deletes, which an exhausted disk refuses too.
-        let lack = self
-            .peers
-            .lack_of_room(core, now)
-            .filter(|_| !core.is_disk_exhausted());
+        // That explanation offers deletes, which a full node refuses too.
+        let lack = self.peers.lack_of_room(core, now).filter(|_| shortage.is_none());
         let main = obstacle
             .or_else(|| backlog.delay_explanation())
             .or_else(|| Some(lack?.explanation()))
@@ -146,16 +142,8 @@ fn is_counted(core: &Core) -> bool {
 
 /// Problem that an operator should fix although the node is ready.
 fn hindrance(core: &Core) -> Option<String> {
-    if core.is_disk_exhausted() {
-        return Some(
-            "its disk is full: all writes are refused while this node leads; free disk space, or enlarge the volume".to_owned(),
-        );
-    }
-    let disk = core.space.is_low().then_some(
-        "its disk is nearly full: puts are refused while this node leads, so another node should lead; \
-         free disk space",
-    );
-    disk.or_else(|| core.store.hold_explanation()).map(str::to_owned)
+    let disk = core.space.explanation().filter(|_| !core.space.is_full());
+    disk.or_else(|| core.store.hold_explanation().map(str::to_owned))
 }
 
 fn leader(core: &Core, now: Time) -> Option<NodeName> {

@@ -47,7 +47,7 @@ impl Replica {
                     formed.core.clock.set_wall_origin(origin_us);
                 }
             }
-            Input::FreeSpace { .. } if self.formed().is_none() => self.early_space = Some(input),
+            Input::FreeSpace(_) if self.formed().is_none() => self.early_space = Some(input),
             // If two nodes were stopping at the same time, they would transfer leadership back and forth
             // forever.
             Input::Peer(PeerMessage::Raft(message))

@@ -82,13 +82,12 @@ impl Replica {
                 Phase::Formed(Box::new(formed))
             }
         };
-        let opening_until = Some(now.after(settings.leader_wait));
         let mut replica = Replica {
             settings,
             rng,
             phase,
             is_stopping: false,
-            opening_until,
+            opening_until: None,
             wall_origin_us: None,
             early_space: None,
             reported: Reported::default(),
@@ -98,6 +97,8 @@ impl Replica {
             out,
         };
         replica.note_found(now, found);
+        let begins = replica.formed().map_or(now, Formed::listening_until);
+        replica.opening_until = Some(begins.after(replica.settings.leader_wait));
         Ok(replica)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! | trouble | successor |
 //! |---|---|
-//! | The disk has no space, so puts are refused. | It has reported space. |
+//! | The disk is low on space. | It has reported enough space. |
 //! | A write to the log hangs. | Any other voter. |
 //! | Some work is stuck (`waits.rs`). | Its waits are much shorter, and so were the leader's own. |
 //! | Its quorum needs a bad disk (`working_quorum.rs`). | It hears enough further voters. |
@@ -69,8 +69,6 @@ pub(super) struct Relief {
     report_at: Time,
     /// Earliest time of the next transfer because of this node's disk.
     not_before: Time,
-    /// Whether this node has handed over with an exhausted disk, and has had no room since.
-    has_left_exhausted: bool,
     /// The last probe, and the time of its proposal.
     probe: Option<(EntryId, Time)>,
 }
@@ -110,13 +108,6 @@ impl Relief {
         {
             return Some((Trouble::NoRoom, successor));
         }
-        // Reports do not tell a nearly full disk from an exhausted one, so each voter gets one turn.
-        if core.is_disk_exhausted()
-            && !self.has_left_exhausted
-            && let Some(successor) = any_successor(&core.raft, now, |peer| !self.is_stuck(now, peer.peer))
-        {
-            return Some((Trouble::NoRoom, successor));
-        }
         if log_hangs(core, now) {
             return Some((Trouble::DiskHangs, successor(&|_| true)?));
         }
@@ -151,7 +142,6 @@ impl Relief {
             && transfer_to_any(&mut core.raft, now, |peer| peer.peer == successor).is_some();
         if has_begun {
             self.not_before = now.after(INTERVAL);
-            self.has_left_exhausted |= core.is_disk_exhausted();
         }
         has_begun
     }
@@ -253,7 +243,6 @@ impl Peers {
 
     /// Transfers leadership if this node leads, it has trouble, and another voter can do better.
     pub(super) fn seek_relief(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
-        self.relief.has_left_exhausted &= core.space.is_low();
         if !core.could_hand_over() || now < self.relief.not_before || core.raft.transfer_target().is_some() {
             return;
         }

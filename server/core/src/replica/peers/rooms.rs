@@ -88,8 +88,8 @@ impl Rooms {
         }
     }
 
-    fn has_low_member(&self, now: Time) -> bool {
-        self.0.keys().any(|node| self.is_low(now, *node))
+    fn has_low_member(&self, core: &Core, now: Time) -> bool {
+        core.space.is_low() || self.0.keys().any(|node| self.is_low(now, *node))
     }
 
     /// Describes the lack of a quorum with room.
@@ -116,9 +116,12 @@ impl Rooms {
             let node = raft::NodeId(member.identity.0);
             voters.is_voter(node) && !has_room(node)
         });
-        let names: Vec<_> = low.map(|member| member.name.to_string()).collect();
+        let (nodes, names): (Vec<_>, Vec<_>) = low.map(|it| (it.identity, it.name.to_string())).unzip();
         Some(Lack {
             names: names.join(", "),
+            has_other_node: nodes
+                .iter()
+                .any(|node| *node != core.config.introduction.identity),
             is_due_to_silence,
         })
     }
@@ -188,9 +191,6 @@ impl Peers {
             reports.retain(|node, _| members.contains(node));
             let stored = reports.entry(node).or_default();
             (stored.at, stored.is_low) = (now, report.is_low);
-            if report.is_low {
-                core.space.note_low_member(now.after(REPORT_HOLDS));
-            }
         }
     }
 
@@ -199,25 +199,24 @@ impl Peers {
         self.relief.rooms.is_low(now, node)
     }
 
-    /// The reason why the leader refuses puts for the disks of other members. Each member gets the reports from which
-    /// the leader decides that.
+    /// The reason why the leader refuses puts. Each member gets the reports from which the leader decides that.
     pub(in crate::replica) fn lack_of_room(&self, core: &Core, now: Time) -> Option<Lack> {
         let rooms = &self.relief.rooms;
-        rooms.has_low_member(now).then(|| rooms.lack(core, now))?
+        rooms.has_low_member(core, now).then(|| rooms.lack(core, now))?
     }
 
     /// Acts on the reports, if this node leads. Its LSM store holds the entries up to `flushed`.
     pub(in crate::replica) fn follow_rooms(&mut self, core: &mut Core, now: Time, flushed: Index) {
         let rooms = &mut self.relief.rooms;
-        let acts = rooms.has_low_member(now) && core.raft.role() == RoleName::Leader;
+        let acts = rooms.has_low_member(core, now) && core.raft.role() == RoleName::Leader;
         if !acts || mutant("puts_ignore_the_disks_of_followers") {
             for report in rooms.0.values_mut() {
                 (report.before_commit, report.before_flush) = Default::default();
             }
-            return core.space.follow_voters(now, None);
+            return core.space.voters.follow(now, None);
         }
         rooms.follow_progress(core, now, flushed);
         let lack = rooms.lack(core, now);
-        core.space.follow_voters(now, lack);
+        core.space.voters.follow(now, lack);
     }
 }

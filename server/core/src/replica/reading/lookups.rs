@@ -38,6 +38,15 @@ struct Leased {
     check_at: Time,
 }
 
+/// The reads that come before the next entry, because a sweep has held them up.
+#[derive(Clone, Copy, Debug)]
+enum First {
+    /// All that wait, until their lookups have begun.
+    Waiting,
+    /// Those of the lookups before this one.
+    Before(LookupNumber),
+}
+
 /// Lookups in progress: at most one for entries, and one for each batch of reads.
 #[derive(Debug)]
 pub(crate) struct Lookups {
@@ -55,6 +64,7 @@ pub(crate) struct Lookups {
     for_postponed: BTreeSet<LookupNumber>,
     /// Records read by lease, which wait for the second check of the lease.
     leased: Vec<Leased>,
+    first: First,
     /// Not later than the first timeout of a read.
     until: Time,
 }
@@ -71,7 +81,22 @@ impl Lookups {
             postponed: Vec::new(),
             for_postponed: BTreeSet::new(),
             leased: Vec::new(),
+            first: First::Before(LookupNumber(0)),
             until: Time::NEVER,
+        }
+    }
+
+    /// Lets the reads that a sweep has held up come before the next entry. That entry can be another sweep, during which the
+    /// results of their lookups would be of no use.
+    pub(crate) fn sweep_ended(&mut self) {
+        self.first = First::Waiting;
+    }
+
+    /// Returns whether the next entry waits for those reads.
+    pub(crate) fn come_first(&self) -> bool {
+        match self.first {
+            First::Waiting => true,
+            First::Before(next) => self.for_reads.keys().next().is_some_and(|first| *first < next),
         }
     }
 
@@ -206,6 +231,9 @@ impl Lookups {
         if !self.gathering.is_empty() {
             let batch = std::mem::take(&mut self.gathering);
             self.look_up(core, batch, out);
+        }
+        if matches!(self.first, First::Waiting) {
+            self.first = First::Before(self.next);
         }
     }
 

@@ -10,6 +10,7 @@ use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write, Write
 use crate::cold_files::FilesChecked;
 use crate::membership::Membership;
 use crate::replica::shared::input::ReadOptions;
+use crate::replica::shared::space::Measurement;
 use crate::replica::{
     ForwardOutcome, Hop, Input, LogEvent, LookupNumber, Output, PartTaken, Quarantine, SnapshotNumber, Token,
     WatchBegin,
@@ -215,7 +216,7 @@ pub(super) fn input_of(event: Event, read: impl FnOnce(Token) -> ReadOptions) ->
         Event::Request { token, request, hop, deadline } => {
             Input::Request { token, request, hop, deadline, read: read(token) }
         }
-        Event::FreeSpace { bytes } => Input::FreeSpace { bytes, for_merges: 0 },
+        Event::FreeSpace { bytes } => Input::FreeSpace(Measurement::of_free(bytes)),
         Event::Peer(message) => Message::from_released(message).into(),
         Event::FilesChecked(checked) => Input::FilesChecked { checked, of_log: None },
     }

@@ -282,15 +282,8 @@ impl Core {
     /// Proposes a command of the leader itself.
     ///
     /// # Errors
-    /// Those of the core, or the entry would expire keys for which the disk has no room (R104). Nothing was proposed.
+    /// Those of the core. Nothing was proposed.
     pub(crate) fn propose_own(&mut self, now: Time, command: &CheckedCommand) -> Result<(), ProposeError> {
-        let is_due = |deadline_us| deadline_us <= self.log_time_now_us(now);
-        if self.could_fill_the_disk()
-            && self.store.next_deadline_us().is_some_and(is_due)
-            && !mutant("own_entry_expires_keys_without_room")
-        {
-            return Err(ProposeError::Overloaded { uncommitted_bytes: 0 });
-        }
         let proposal = self.own(now, command);
         self.propose(now, vec![proposal]).map(drop)
     }
@@ -303,23 +296,6 @@ impl Core {
         planted!("entries_overtake_promises" => return self.raft.propose(now, proposals));
         self.propose_promises(now)?;
         self.raft.propose(now, proposals)
-    }
-
-    /// Returns whether a further entry could fill the disk. Any entry can expire keys, so a leader then proposes no write and
-    /// no tick (R104).
-    pub(crate) fn could_fill_the_disk(&self) -> bool {
-        if !self.space.lacks_room_for_merges() {
-            return false;
-        }
-        let unapplied = self.raft.last().index.distance_from(self.applied());
-        let coming_bytes = self.store.unflushed_bytes() + unapplied * self.store.expiring_bytes_per_entry();
-        self.space
-            .may_be_exhausted(coming_bytes, self.store.leased_keys(None))
-    }
-
-    /// Returns whether that will still hold after the next flush.
-    pub(crate) fn is_disk_exhausted(&self) -> bool {
-        self.space.is_exhausted(self.store.leased_keys(None))
     }
 
     pub(crate) fn own(&mut self, now: Time, command: &CheckedCommand) -> Proposal {

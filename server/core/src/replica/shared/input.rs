@@ -5,6 +5,7 @@ use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{Address, NodeId, PeerMessage, Request, Revision};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, WriteNumber};
 
+use super::space::Measurement;
 use super::warnings::Warning;
 use crate::client::ClientKey;
 use crate::cold_files::FilesChecked;
@@ -94,8 +95,8 @@ pub enum Input {
         snapshot: SnapshotNumber,
         taken: PartTaken,
     },
-    /// Free space for the data directory, measured periodically, and the space that merges of the tables can need.
-    FreeSpace { bytes: u64, for_merges: u64 },
+    /// A measurement of the disk of the data directory, taken periodically and after each flush.
+    FreeSpace(Measurement),
     /// Wall-clock time at which the node's monotonic clock was 0, in microseconds since 1970. Sent at
     /// startup, and again when the machine's clock was set.
     WallClock { origin_us: u64 },

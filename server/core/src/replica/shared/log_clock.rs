@@ -438,13 +438,13 @@ impl Core {
         self.clock.now_us(now).max(self.store.log_time_us())
     }
 
-    /// Time of the next tick; never, unless this node leads, a tick is needed, and the disk has room for it.
+    /// Time of the next tick; never, unless this node leads and a tick is needed.
     pub(crate) fn next_tick(&self) -> Time {
         let is_wanted = self.clock.is_stamp_wanted
             && self.store.wall_clock().newest().is_some()
             && !mutant("no_tick_for_a_member_of_an_idle_cluster");
         let next_us = self.store.next_deadline_us().or(is_wanted.then_some(u64::MAX));
-        let may_propose = |_: &u64| self.raft.role() == RoleName::Leader && !self.could_fill_the_disk();
+        let may_propose = |_: &u64| self.raft.role() == RoleName::Leader;
         let Some(deadline_us) = next_us.filter(may_propose) else {
             return Time::NEVER;
         };

@@ -72,6 +72,8 @@ pub enum Gate {
     Closed(Outage),
     /// Its disk hangs while its leader works. It answers only stale reads.
     Stalled,
+    /// Its disk is full, so it cannot follow the log (R104). It answers only stale reads.
+    Full,
     /// It has had no leader for longer than an ordinary election. It answers only stale reads.
     Leaderless,
 }

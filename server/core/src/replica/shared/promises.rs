@@ -122,7 +122,6 @@ impl Core {
         self.members.version() >= ClusterVersion::V4
             && self.promises.taken_over == Some(self.raft.term())
             && self.promises.made.0 + leases <= MOST_PER_INTERVAL
-            && !self.could_fill_the_disk()
             && self.has_applied_its_term()
             && self.applied() == self.raft.commit()
             && (!self.clock.has_record_after(self.store.log_time_us())

@@ -170,14 +170,15 @@ impl Core {
         self.raft.configuration().is_voter(self.raft.id())
     }
 
-    /// Returns whether a leader is known. A learner never campaigns, so Raft keeps its leader for any time.
+    /// Returns whether a leader is known. A learner never campaigns, nor does a voter at the floor of its disk, so Raft keeps
+    /// their leader for any time.
     pub(crate) fn has_leader(&self, now: Time) -> bool {
         let longest = self.config.raft.election_timeout * SILENT_TIMEOUTS;
         let is_silent = self
             .raft
             .leader_contact(now)
             .is_some_and(|silence| silence > longest);
-        self.raft.leader().is_some() && (!is_silent || self.is_voter())
+        self.raft.leader().is_some() && (!is_silent || (self.is_voter() && !self.space.is_at_floor()))
     }
 
     pub(crate) fn leader_name(&self) -> Option<NodeName> {

@@ -1,4 +1,4 @@
-//! Keeps the stored answers within their share of the leader's disk (R130). No request is refused for them, because a
+//! Keeps the stored answers within their budget (R130). No request is refused for them, because a
 //! delete must work on a full disk, so they are dropped through the log instead.
 
 use raftkv_protocol::internal::Forgetting;
@@ -14,9 +14,9 @@ pub(crate) struct AnswerLimits(Option<EntryId>);
 impl AnswerLimits {
     /// Proposes to drop some answers, if this node leads and they take too much space. One such entry is under way at
     /// a time.
-    pub(crate) fn propose(&mut self, core: &mut Core, now: Time, history_bytes: u64) {
+    pub(crate) fn propose(&mut self, core: &mut Core, now: Time) {
         let [receipts, results] = core.store.answer_bytes();
-        let most_bytes = core.space.most_answer_bytes(history_bytes + receipts + results);
+        let most_bytes = core.space.most_answer_bytes();
         let is_pending = |last: EntryId| last.term == core.raft.term() && last.index > core.applied();
         if receipts.max(results) <= most_bytes
             || core.raft.role() != RoleName::Leader

@@ -15,6 +15,9 @@
 //! * The log holds at least everything that the LSM store does not hold.
 //! * The LSM store holds nothing that is beyond the end of the log.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -25,14 +28,14 @@ use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 use super::answer_limits::AnswerLimits;
 use super::history_age::HistoryAge;
 use super::history_count::HistoryCount;
-use super::history_limits::{oldest_beside_a_put, oldest_within_limits};
+use super::history_limits::{oldest_within_bytes, oldest_within_limits};
 use super::last_trim::LastTrim;
+use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::types::config::RetentionConfig;
 use crate::replica::writing::throttle::FlushRate;
-use crate::replica::{LogEvent, Output};
-use crate::store::history::HistoryStatistics;
+use crate::store::history::{EventBlock, HistoryStatistics};
 use crate::store::{ImmutableMemtable, MemtableNumber, StoreNumber};
 
 /// Maximum size of the events that neither the memtable nor the log counts. An update that keeps a value is a small entry,
@@ -51,6 +54,9 @@ const CATCH_UP_TAILS: u64 = 16;
 /// files, and a quarter of that is counted. With small writes the files take up to four times the configured
 /// size, and still reach back for about a minute.
 const TAIL_BYTES_A_WRITE: u64 = 1024;
+
+/// Space that each write takes in the log files, besides its entries.
+const BLOCK_BYTES: u64 = 4096;
 
 /// Part of the log that a follower needs to catch up.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +100,8 @@ pub(crate) struct FlushCycle {
     /// Bytes of the entries applied since then, and since the process started.
     log_bytes: u64,
     total_log_bytes: u64,
+    /// Size of their events.
+    event_bytes: u64,
     /// Bytes by which their large events exceed twice their size.
     added_event_bytes: u64,
     /// Number of log writes since then.
@@ -129,6 +137,7 @@ impl FlushCycle {
             last_trim: LastTrim::new(&core.store),
             log_bytes: 0,
             total_log_bytes: 0,
+            event_bytes: 0,
             added_event_bytes: 0,
             log_writes: 0,
             marks: VecDeque::from([(applied, 0)]),
@@ -202,6 +211,11 @@ impl FlushCycle {
         }
     }
 
+    /// Counts the events that go to history.
+    pub(crate) fn note_recorded(&mut self, events: &EventBlock) {
+        self.event_bytes += events.size_bytes();
+    }
+
     /// Counts the events of an applied entry, as far as its own size does not account for them.
     pub(crate) fn note_events(&mut self, event_bytes: usize, entry_bytes: usize) {
         self.added_event_bytes += event_bytes.saturating_sub(2 * entry_bytes) as u64;
@@ -246,11 +260,10 @@ impl FlushCycle {
     /// Returns whether `entry` must wait for a flush, because the memtables or their events are full, or the
     /// before-images of deleted records would take too much disk space. An entry that trims history never
     /// waits for disk space, since it frees some. An entry that has begun never waits, since no flush can
-    /// start before its end. A leader whose flush waits for space applies what fits in memory, so that reads work.
+    /// start before its end.
     pub(crate) fn must_wait(&self, core: &Core, entry: &Entry) -> bool {
         let has_many_events = self.added_event_bytes >= MOST_ADDED_EVENT_BYTES;
-        let serves_reads = core.raft.role() == RoleName::Leader && core.space.flush_waits();
-        if core.store.is_within_entry() || (serves_reads && core.store.fits_in_memory() && !has_many_events) {
+        if core.store.is_within_entry() {
             return false;
         }
         // A full memtable also waits for its own freeze, which the next entry would prevent if it stopped halfway.
@@ -259,17 +272,19 @@ impl FlushCycle {
         is_full || has_many_events || (self.takes_too_much_away(core) && !gives_history_up(entry))
     }
 
-    /// Returns whether no before-images are needed any more. If they are, the entry that trims history is on
-    /// its way, provided that the leader's disk is full too.
-    fn is_history_given_up(&self, core: &Core) -> bool {
-        core.store.deleted_bytes() == 0 || core.store.oldest_kept() == core.store.revision()
-    }
-
     /// Returns whether the before-images of the records deleted in this memtable would take too much of the
     /// disk reserve.
     fn takes_too_much_away(&self, core: &Core) -> bool {
         let may_take = core.space.images_bytes();
         may_take.is_some_and(|most| core.store.deleted_bytes() > most)
+    }
+
+    /// Returns whether space is short, and a flush would free some. Only a flush frees the large values that a trim has
+    /// dropped. A leader also needs one after its start, to learn how large the history is.
+    fn frees_needed_space(&self, core: &Core) -> bool {
+        let is_majority_low = core.space.voters.is_majority_low();
+        let is_trimmed = core.store.oldest_kept() > self.frozen_oldest;
+        (is_trimmed && core.space.is_low()) || (is_majority_low && (is_trimmed || self.history.is_none()))
     }
 
     /// Freezes the active memtable if one of the triggers applies, or another part needs the entries up to `wanted`.
@@ -293,12 +308,9 @@ impl FlushCycle {
             || now >= self.next_freeze(core)
             || wanted > Some(self.frozen_through)
             || self.takes_too_much_away(core)
-            || (core.space.is_low() && self.log_bytes > 0 && self.is_history_given_up(core))
-            // A flush can take less space than is kept for it.
-            || core.could_fill_the_disk()
-            // Only a flush frees the large values that a trim has dropped.
-            || ((core.space.is_recovering() || core.space.missing_bytes().is_some())
-                && core.store.oldest_kept() > self.frozen_oldest);
+            || self.log_bytes + self.log_writes * BLOCK_BYTES >= core.space.most_memtables_bytes()
+            || self.frees_needed_space(core);
+        planted!("low_disk_flushes_after_each_batch" => let is_due = is_due || core.space.is_low());
         if !is_due {
             return;
         }
@@ -311,7 +323,7 @@ impl FlushCycle {
         self.frozen_through = core.applied();
         self.frozen_oldest = core.store.oldest_kept();
         self.log_bytes = 0;
-        self.added_event_bytes = 0;
+        (self.event_bytes, self.added_event_bytes) = (0, 0);
         self.log_writes = 0;
         self.mark(core.applied());
         self.seal(core, immutable, out);
@@ -412,10 +424,10 @@ impl FlushCycle {
         out.push(Output::FlushMemtable {
             store: core.store_number,
             immutable: immutable.clone(),
-            most_image_bytes: core
-                .space
-                .after_memtable(immutable.size_bytes())
-                .most_image_bytes_after(self.frozen_deleted_bytes, core.config.limits.value_bytes as u64),
+            most_image_bytes: core.space.most_image_bytes(
+                (immutable.size_bytes(), self.frozen_deleted_bytes),
+                core.config.limits.value_bytes as u64,
+            ),
         });
         self.phase = Phase::Flushing {
             immutable,
@@ -444,9 +456,6 @@ impl FlushCycle {
         );
         self.rate.observe(immutable.size_bytes(), now.since(*since));
         core.space.end_flush();
-        if core.space.lacks_room_for_merges() {
-            core.space.note_unmeasured(immutable.size_bytes());
-        }
         let applied = immutable.flush_metadata().applied.index;
         self.phase = Phase::Idle;
         self.in_base = applied;
@@ -465,59 +474,41 @@ impl FlushCycle {
         out: &mut Outbox,
     ) {
         self.cut_log(core, flushed, needs, out);
-        self.propose_trim(core, now, history);
         self.history = Some(history.clone());
+        match core.space.voters.is_majority_low() {
+            true => self.give_up_history(core, now, out),
+            false => self.propose_trim(core, now, history),
+        }
         // Older history that could not be trimmed before the flush can be trimmed now.
         self.trimmed = Revision(0);
         self.trim_history(core, out);
     }
 
-    /// Handles a measurement of the free disk space. While it is too low, there may be no writes that cause a
-    /// flush, so history is trimmed without one.
-    pub(crate) fn space_measured(&mut self, core: &mut Core, now: Time, free_bytes: u64, out: &mut Outbox) {
-        let (was_measured, was_low) = (core.space.is_measured(), core.space.is_low());
-        core.space.measured(free_bytes);
-        core.space.review_shortage(now);
-        core.space.admit_flush_if_due(now);
-        core.store.set_disk_budget(core.space.most_memtables_bytes());
-        let reserve_bytes = core.space.statistics().reserve_bytes;
-        match (was_low, core.space.is_low()) {
-            (false, true) => {
-                mark("disk nearly full");
-                out.log_event(LogEvent::SpaceLow {
-                    free_bytes,
-                    reserve_bytes,
-                });
-            }
-            (true, false) => {
-                mark("room on the disk again");
-                out.log_event(LogEvent::SpaceReturned { free_bytes });
-            }
-            (true, true) | (false, false) => {}
+    /// Cuts the log that this node has kept for lagging followers, because its disk has become low.
+    pub(crate) fn release_spare_log(&mut self, core: &Core, out: &mut Outbox) {
+        if core.mode().applies {
+            self.cut_log(core, self.in_base, &[], out);
         }
-        if !was_measured || was_low != core.space.is_low() {
-            // Members need the new state soon, for example to choose the next leader.
-            core.presences.tell_now();
-        }
-        if core.space.is_short() {
-            out.push(Output::HurryWatches(core.store.revision()));
-        }
-        if self.is_idle()
-            && let Some(oldest) = oldest_beside_a_put(core, self.history.as_ref())
-        {
-            self.propose_keeping_from(core, now, oldest);
-        }
-        if !core.space.is_recovering() {
+    }
+
+    /// Proposes to trim history to its budget while a majority is low (R130). The next trim waits for the flush that frees the
+    /// space of this one.
+    fn give_up_history(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
+        let kept = core.store.oldest_kept();
+        let is_pending = self.trim_proposed > Some((core.raft.term(), kept)) || kept > self.frozen_oldest;
+        let Some(history) = self.history.as_ref().filter(|_| self.is_idle() && !is_pending) else {
             return;
-        }
-        if !self.is_history_given_up(core) {
-            self.propose_keeping_from(core, now, core.store.revision());
-        }
-        if self.is_idle()
-            && let Some(history) = self.history.take()
+        };
+        let unflushed_bytes = self.event_bytes + core.store.deleted_bytes();
+        let (revisions, most_bytes) = ((kept, core.store.revision()), core.space.most_history_bytes());
+        if let Some(oldest) = oldest_within_bytes((history, unflushed_bytes), revisions, most_bytes)
+            && self.propose_keeping_from(core, now, oldest)
         {
-            self.propose_trim(core, now, &history);
-            self.history = Some(history);
+            mark("history given up for a low majority");
+            out.push(Output::LogWarning(format!(
+                "a majority of the voters is low on disk space, so the history before revision {oldest} is given up; free disk \
+                 space or delete keys"
+            )));
         }
     }
 
@@ -527,7 +518,7 @@ impl FlushCycle {
             log_tail_entries: 0,
             ..core.config.retention
         };
-        let (needs, retention) = if core.space.is_short() {
+        let (needs, retention) = if core.space.is_low() {
             (&[][..], none)
         } else {
             (needs, core.config.retention)
@@ -546,49 +537,35 @@ impl FlushCycle {
         core.members.forget_before(base.index);
     }
 
-    /// Proposes that all members trim history beyond its limits. Proposed once: further flushes may follow
-    /// before it is decided, and superfluous entries would cause further flushes.
+    /// Proposes that all members trim history beyond its limits. History that only this node has given up stays on the others.
     fn propose_trim(&mut self, core: &mut Core, now: Time, history: &HistoryStatistics) {
-        if let Some(oldest) = self.oldest_to_keep(core, now, history) {
+        // The current state always remains: a higher revision would be proposed again after each flush, forever.
+        let oldest = oldest_within_limits(core, history).map(|oldest| oldest.min(core.store.revision()));
+        if let Some(oldest) = oldest.filter(|oldest| *oldest > core.store.oldest_kept()) {
             self.propose_keeping_from(core, now, oldest);
         }
     }
 
-    pub(crate) fn propose_keeping_from(&mut self, core: &mut Core, now: Time, oldest: Revision) {
-        if core.raft.role() != RoleName::Leader {
-            return;
-        }
+    /// Proposes a trim once: further flushes may follow before it is decided, and superfluous entries would cause further
+    /// flushes. Returns whether it was proposed now.
+    fn propose_keeping_from(&mut self, core: &mut Core, now: Time, oldest: Revision) -> bool {
         let asked = (core.raft.term(), oldest);
-        if self.trim_proposed >= Some(asked) {
-            return;
+        if core.raft.role() != RoleName::Leader || self.trim_proposed >= Some(asked) {
+            return false;
         }
-        // On a full disk the entry also gives up the changes of the entries that wait before it, such as many expiries.
-        let is_all = oldest == core.store.revision() && core.space.gives_up_history();
-        let oldest = Revision(oldest.0 + u64::from(is_all) * u64::from(u32::MAX));
         // If the proposal is refused, the next flush repeats it.
-        if core
+        let is_proposed = core
             .propose_own(now, &CheckedCommand::keep_history_from(oldest))
-            .is_ok()
-        {
+            .is_ok();
+        if is_proposed {
             mark("trim proposed");
             self.trim_proposed = Some(asked);
         }
+        is_proposed
     }
 
-    fn oldest_to_keep(&self, core: &Core, now: Time, history: &HistoryStatistics) -> Option<Revision> {
-        // A node without disk space for before-images has less history than agreed. The agreed limit is used,
-        // so that all nodes answer alike.
-        let kept = history.oldest_kept;
-        let within = oldest_within_limits(core, now, history);
-        let oldest = within.map_or(kept, |within| within.max(kept));
-        // The current state always remains: a higher revision would be proposed again after each flush,
-        // forever.
-        let oldest = oldest.min(core.store.revision());
-        (oldest > core.store.oldest_kept()).then_some(oldest)
-    }
-
-    /// Proposes to trim the history that has become too old, and to drop the answers without room, if this node leads.
-    pub(crate) fn propose(&mut self, core: &mut Core, now: Time) {
+    /// Proposes to trim the history that has become too old, and to drop what exceeds its budget, if this node leads.
+    pub(crate) fn propose(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         if let Some(oldest) = self
             .age
             .take_too_old(core, now)
@@ -596,8 +573,11 @@ impl FlushCycle {
         {
             self.propose_keeping_from(core, now, oldest);
         }
-        let history_bytes = self.history.as_ref().map_or(0, |history| history.bytes);
-        self.answers.propose(core, now, history_bytes);
+        planted!("one_disk_erases_all_history" => planted::trim_all_if_low(self, core, now));
+        if core.space.voters.is_majority_low() {
+            self.give_up_history(core, now, out);
+        }
+        self.answers.propose(core, now);
     }
 
     /// Begins anew with another state. A repaired leader keeps its log, and so the trim that it has proposed.

@@ -1,14 +1,12 @@
 //! How much history the leader keeps.
 //!
-//! The free space of the disk and a limit that the operator has set always hold. From cluster version 2 on, the default limits give way to
+//! The budget for the volume (R130) and a limit that the operator has set always hold. From cluster version 2 on, the default limits give way to
 //! clients that compact history themselves, as far as disks and open files allow:
 //! - While another compaction is expected, they do not apply.
 //! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first
 //!   time ten minutes after its start, and nothing announces that.
 
 use raftkv_protocol::{ClusterVersion, Revision};
-use raftkv_raft::Time;
-use raftkv_raft::simulation::planted;
 
 use crate::replica::HistoryDefaults;
 use crate::replica::shared::core::Core;
@@ -22,20 +20,16 @@ const RECENT_FACTOR: u64 = 8;
 struct Leeway {
     defaults: HistoryDefaults,
     is_compaction_expected: bool,
-    /// Size up to which history leaves enough of the disk free.
+    /// The budget for the volume.
     max_bytes: u64,
 }
 
 /// The oldest revision that the limits leave; `None` if they hold already.
-pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStatistics) -> Option<Revision> {
+pub(crate) fn oldest_within_limits(core: &Core, history: &HistoryStatistics) -> Option<Revision> {
     let (mut limits, now_us) = (core.config.retention.history, core.store.log_time_us());
-    if core.space.is_recovering() {
-        limits.max_bytes = 0;
-        return oldest_within(history, limits, u64::MAX, now_us);
-    }
-    let most_bytes = core.space.most_history_bytes(history.bytes);
+    let most_bytes = core.space.most_history_bytes();
     limits.max_bytes = limits.max_bytes.min(most_bytes);
-    if core.store.cluster_version() < ClusterVersion::V2 || core.space.is_low_anywhere(now) {
+    if core.store.cluster_version() < ClusterVersion::V2 {
         return oldest_within(history, limits, u64::MAX, now_us);
     }
     let leeway = Leeway {
@@ -46,26 +40,25 @@ pub(crate) fn oldest_within_limits(core: &Core, now: Time, history: &HistoryStat
     oldest_with(leeway, history, limits, now_us)
 }
 
-/// The oldest revision that leaves room for a waiting put; `None`: none waits, or no trim would be enough.
-pub(crate) fn oldest_beside_a_put(core: &Core, history: Option<&HistoryStatistics>) -> Option<Revision> {
-    planted!("history_stays_while_a_put_waits" => return None);
-    let (missing_bytes, reserve_bytes) = (core.space.missing_bytes()?, core.config.retention.reserve_bytes);
-    let (kept, revision) = (core.store.oldest_kept(), core.store.revision());
-    let mut freed_bytes = 0;
-    for memtable in history.iter().flat_map(|history| &history.memtables) {
-        if let Some((_, last)) = memtable
-            .revisions
-            .filter(|(_, last)| (kept..revision).contains(last))
-        {
-            freed_bytes += memtable.event_bytes + memtable.image_bytes;
-            // A smaller step would make the next put wait again.
-            if freed_bytes >= missing_bytes.max(reserve_bytes / 2) {
-                return Some(Revision(last.0 + 1));
-            }
+/// The oldest revision that leaves at most `most_bytes` of the history since `kept`; `None` if there is no more. `unflushed_bytes`
+/// is the history of the active memtable. Unlike the usual limits, this spares no memtable: a delete that alone
+/// exceeds `most_bytes` is trimmed at once, so that its space returns.
+pub(crate) fn oldest_within_bytes(
+    (history, unflushed_bytes): (&HistoryStatistics, u64),
+    (kept, revision): (Revision, Revision),
+    most_bytes: u64,
+) -> Option<Revision> {
+    let flushed = history.memtables.iter().filter(|memtable| memtable.is_flushed);
+    let sizes = flushed.filter_map(|it| Some((it.revisions?.1, it.event_bytes + it.image_bytes)));
+    let mut bytes = 0;
+    let newest_first = sizes.chain([(revision, unflushed_bytes)]).rev();
+    for (last, size_bytes) in newest_first.take_while(|(last, _)| *last > kept) {
+        bytes += size_bytes;
+        if bytes > most_bytes {
+            return Some(revision.min(Revision(last.0 + 1)));
         }
     }
-    // The log and the last memtables also return space.
-    (missing_bytes <= freed_bytes + reserve_bytes && kept < revision).then_some(revision)
+    None
 }
 
 /// The log time before which nothing is trimmed for its age alone.
@@ -142,8 +135,8 @@ mod tests {
 
     const MINUTE: u64 = 60_000_000;
 
-    /// The minutes that stay of 100, each of which has one memtable, one revision and one byte.
-    fn minutes_kept(max_bytes: u64, change: impl Fn(&mut Leeway)) -> u64 {
+    /// 100 minutes, each of which has one memtable, one revision and one byte.
+    fn history() -> HistoryStatistics {
         let memtable = |number| MemtableHistoryStatistics {
             number: MemtableNumber(number),
             revisions: Some((Revision(number), Revision(number))),
@@ -153,13 +146,17 @@ mod tests {
             image_bytes: 0,
             is_flushed: true,
         };
-        let history = HistoryStatistics {
+        HistoryStatistics {
             oldest_kept: Revision(1),
             bytes: 100,
             events: 100,
             pending_bytes: 0,
             memtables: (1..=100).map(memtable).collect(),
-        };
+        }
+    }
+
+    /// The minutes that stay of them.
+    fn minutes_kept(max_bytes: u64, change: impl Fn(&mut Leeway)) -> u64 {
         let limits = HistoryLimits {
             max_age_us: 60 * MINUTE,
             max_events: 80,
@@ -177,7 +174,7 @@ mod tests {
             max_bytes: u64::MAX,
         };
         change(&mut leeway);
-        oldest_with(leeway, &history, limits, 101 * MINUTE).map_or(100, |oldest| 101 - oldest.0)
+        oldest_with(leeway, &history(), limits, 101 * MINUTE).map_or(100, |oldest| 101 - oldest.0)
     }
 
     #[test]
@@ -186,6 +183,19 @@ mod tests {
         assert_eq!(minutes_kept(5, |leeway| leeway.max_bytes = 70), 70);
         assert_eq!(minutes_kept(5, |leeway| leeway.max_bytes = 0), 5);
         assert_eq!(minutes_kept(5, |leeway| leeway.defaults.max_files = Some(80)), 40);
+    }
+
+    #[test]
+    fn a_low_majority_keeps_the_newest_history_that_fits() {
+        let oldest = |kept, unflushed_bytes| {
+            let revisions = (Revision(kept), Revision(105));
+            oldest_within_bytes((&history(), unflushed_bytes), revisions, 10).map(|oldest| oldest.0)
+        };
+        assert_eq!(
+            [0, 4, 10, 11].map(|bytes| oldest(1, bytes)),
+            [91, 95, 101, 105].map(Some)
+        );
+        assert_eq!([oldest(90, 0), oldest(105, 11)], [None, None]);
     }
 
     #[test]

@@ -31,8 +31,8 @@ const COMPLETE_FOR: Duration = Duration::from_secs(60);
 /// much sooner.
 const YIELDS_AFTER: Duration = Duration::from_secs(5);
 
-const NO_ROOM: &str =
-    "this node's disk is nearly full, so it serves no backups: use another node, or free disk space";
+const NO_SPACE_TO_FLUSH: &str = "a backup begins with a flush, and this node's disk has no space for that: free disk space, or \
+    copy the keys with `kvctl export --consistency stale`";
 
 /// All backups that this node serves.
 #[derive(Debug, Default)]
@@ -135,10 +135,6 @@ impl Backups {
         };
         let held = place.and_then(|(snapshot, position)| Some((self.of(snapshot)?, position)));
         let Some((backup, position)) = held else {
-            if core.space.is_low() {
-                out.answer(ticket, core.refusal(ErrorCode::NoSpace, NO_ROOM));
-                return None;
-            }
             let message = "this backup is unknown or has expired on this node: start it again";
             out.answer(ticket, core.refusal(ErrorCode::BadRequest, message));
             return None;
@@ -163,13 +159,7 @@ impl Backups {
     /// Starts a backup of the applied state. It has everything that was acknowledged before the request, unless the
     /// client has asked for a stale one.
     pub(crate) fn begin(&mut self, core: &mut Core, now: Time, ticket: Ticket, out: &mut Outbox) {
-        let is_complete = |backup: &mut Backup| backup.stage == Stage::Complete && backup.asked.is_none();
-        for complete in self.0.extract_if(.., is_complete) {
-            out.push(Output::CloseSnapshot(complete.snapshot));
-        }
-        if core.space.is_low() {
-            return out.answer(ticket, core.refusal(ErrorCode::NoSpace, NO_ROOM));
-        }
+        self.close_complete(out);
         self.replace_abandoned_backup(now, out);
         if self.0.len() >= MOST_BACKUPS {
             let message = format!(
@@ -192,6 +182,14 @@ impl Backups {
             }),
             asked_at: now,
         });
+    }
+
+    /// Closes the backups that are only kept in case their last part is requested again.
+    fn close_complete(&mut self, out: &mut Outbox) {
+        let is_complete = |backup: &mut Backup| backup.stage == Stage::Complete && backup.asked.is_none();
+        for complete in self.0.extract_if(.., is_complete) {
+            out.push(Output::CloseSnapshot(complete.snapshot));
+        }
     }
 
     /// Closes the backup that has been idle for longest, if the limit is reached and its client seems to be
@@ -311,11 +309,16 @@ impl Backups {
         out.answer(ticket, response);
     }
 
-    /// Ends requests that have timed out, and closes idle backups. Closes all of them while the disk is
-    /// nearly full: a slow reader would otherwise keep the space that writes need.
+    /// Ends requests that have timed out, and closes idle backups.
     pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         if core.space.is_low() {
-            return self.end(core, (ErrorCode::NoSpace, NO_ROOM), out);
+            // An operator takes a backup and then deletes keys, whose space it would keep.
+            self.close_complete(out);
+        }
+        if core.space.flush_waits() {
+            let needs_flush = |backup: &mut Backup| matches!(backup.stage, Stage::Flushing(_));
+            let waiting = self.0.extract_if(.., needs_flush).collect();
+            self.end_backups(core, waiting, (ErrorCode::NoSpace, NO_SPACE_TO_FLUSH), out);
         }
         if now < self.next_deadline() {
             return;

@@ -115,6 +115,11 @@ impl Receiving {
         self.current.is_some() || self.installing.is_some()
     }
 
+    /// Returns whether the snapshot that the node needs did not fit.
+    pub(crate) fn lacks_snapshot(&self, core: &Core) -> bool {
+        self.waiting.is_some_and(|waiting| waiting.lasts(core))
+    }
+
     /// Describes the disk space that the node lacks to catch up, if any.
     pub(crate) fn shortage(&self, core: &Core) -> Option<String> {
         let waiting = self.waiting.filter(|waiting| waiting.lasts(core))?;

@@ -12,11 +12,9 @@ mod window;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::{
-    Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, Revision, TxnResult,
-};
+use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, TxnResult};
 use raftkv_raft::simulation::{mark, planted};
-use raftkv_raft::{EntryId, Index, Proposal, ProposeError, RoleName, Term, Time};
+use raftkv_raft::{EntryId, Index, ProposeError, RoleName, Term, Time};
 
 use super::backlog::Backlog;
 use super::forwarding::Forwarded;
@@ -341,11 +339,6 @@ impl Writes {
             out.answer(write.ticket, core.version_too_low(&write.command));
         }
         self.survey_ranges(core, &mut batch, out);
-        let disk = core.space.room_to_share(now);
-        planted!("puts_refused_before_space_returns" => let disk = disk.and(None));
-        if disk.is_none() {
-            room::refuse_without_space(core, &mut batch, out);
-        }
         let (_, active) = core.store.memtables_bytes();
         let filled = if flush.is_some() { active } else { 0 };
         let limit = core.store.budget().memtable_bytes();
@@ -357,14 +350,9 @@ impl Writes {
         if batch.is_empty() && !have_waited {
             return self.give_back(batch);
         }
-        let admitted = self.admission.select(now, &mut batch, allowance, disk);
+        let admitted = self.admission.select(now, &mut batch, allowance);
         self.throttle.admitted(admitted);
-        if let Some(bytes) = self.admission.take_wanted_disk_bytes() {
-            core.space.note_waiting(now, bytes);
-        }
-        if have_waited || disk.is_some() {
-            room::refuse_without_space(core, &mut batch, out);
-        }
+        self.refuse_without_space(core, now, &mut batch, out);
         self.propose(core, now, batch, out);
     }
 
@@ -388,12 +376,7 @@ impl Writes {
         }
         let stamp = core.stamp(now);
         let mut proposals = proposals::of_writes(&batch, stamp);
-        let is_history_given_up = core.space.gives_up_history();
-        if is_history_given_up {
-            proposals = self.without_history(core, now, proposals);
-        }
-        let apart = 1 + u64::from(is_history_given_up);
-        let authors = proposals::of_authors(&batch, apart, stamp, core.members.version());
+        let authors = proposals::of_authors(&batch, stamp, core.members.version());
         let before_first = u64::from(authors.is_some());
         proposals.splice(..0, authors);
         match core.propose(now, proposals) {
@@ -406,9 +389,9 @@ impl Writes {
                     core.raft.expedite_commit_notice();
                 }
                 first.index = first.index.plus(before_first);
-                self.admission.proposed(now, (first.index, apart), &batch);
+                self.admission.proposed(now, first.index, &batch);
                 planted!("X10_answer_before_commit" => planted::answer_at_once(core, &mut batch, out));
-                self.proposed_batch((first, apart), &mut batch);
+                self.proposed_batch(first, &mut batch);
                 self.give_back(batch);
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::TransferUnderWay { .. }) => {
@@ -431,21 +414,12 @@ impl Writes {
         }
     }
 
-    /// Adds an entry that trims all history after each write. On a full disk nearly everything is live data:
-    /// the space of deleted records is only freed if they are not written again as before-images.
-    fn without_history(&mut self, core: &mut Core, now: Time, proposals: Vec<Proposal>) -> Vec<Proposal> {
-        mark("history given up after each write");
-        let trim = core.own(now, &CheckedCommand::keep_history_from(Revision(u64::MAX)));
-        let followed = |proposal| [proposal, trim.clone()];
-        proposals.into_iter().flat_map(followed).collect()
-    }
-
-    /// Takes the proposed writes out of a batch. Their entries begin at `first`, `apart` indices from each other.
-    fn proposed_batch(&mut self, (first, apart): (EntryId, u64), batch: &mut Vec<WaitingWrite>) {
+    /// Takes the proposed writes out of a batch. Their entries begin at `first`.
+    fn proposed_batch(&mut self, first: EntryId, batch: &mut Vec<WaitingWrite>) {
         for (number, write) in (0_u64..).zip(batch.drain(..)) {
             let place = EntryId {
                 term: first.term,
-                index: first.index.plus(number * apart),
+                index: first.index.plus(number),
             };
             self.note_proposed(place, write);
         }

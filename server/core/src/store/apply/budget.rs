@@ -35,12 +35,6 @@ impl Store {
         }
     }
 
-    /// Returns whether the active memtable is within its half of the memory, whatever the disk allows. The other half
-    /// is for the memtable before it, and during its own flush for the one after it.
-    pub(crate) fn fits_in_memory(&self) -> bool {
-        self.memtables_bytes().1 < self.config.memtable_bytes()
-    }
-
     /// The budget of the memtables if the bulk of large values is charged `extra` more times, in bytes.
     fn memtables_budget(&self, extra: u64) -> u64 {
         let whole = self.config.memtables_bytes;

@@ -12,7 +12,6 @@ use crate::store::reads::archive_page::ArchiveWanted;
 use crate::store::reads::empty_ranges::EmptyRange;
 use crate::store::reads::scrub::{ScrubJob, ScrubNumber, ScrubWanted};
 use crate::store::reads::state::MemoryView;
-use crate::store::rules::{EXPIRIES_PER_ENTRY, KEY_BYTES_PER_EXPIRY};
 use crate::store::tables::auth::AuthState;
 use crate::store::tables::holdings::LeaseCallers;
 use crate::store::tables::leases::{LeaseTimes, page_of};
@@ -147,19 +146,6 @@ impl Store {
             None => Some((*id, None)),
         };
         is_allowed.then(|| ids.iter().map(found).collect())?
-    }
-
-    /// Memory use of the memtables that are not flushed yet, in bytes.
-    pub(crate) fn unflushed_bytes(&self) -> u64 {
-        self.memtables.unflushed_bytes() + self.tables.changed_bytes()
-    }
-
-    /// Approximate maximum length of the keys that each further entry expires, while some are overdue.
-    pub(crate) fn expiring_bytes_per_entry(&self) -> u64 {
-        let is_overdue = self
-            .next_deadline_us()
-            .is_some_and(|deadline_us| deadline_us <= self.log_time_us());
-        u64::from(is_overdue) * (EXPIRIES_PER_ENTRY * KEY_BYTES_PER_EXPIRY) as u64
     }
 
     /// Number and total length of the keys of a lease; `None`: of all leases.

@@ -16,7 +16,7 @@ use super::shared::{Kept, Shared};
 use super::view::HistoryView;
 use crate::disk::Disk;
 use crate::store::error::io_error;
-use crate::store::{MemtableNumber, StoreError};
+use crate::store::{FlushMetadata, MemtableNumber, StoreError};
 
 /// History of a store, opened with [`History::open`]. All clones share the same data.
 ///
@@ -197,9 +197,30 @@ impl<D: Disk> History<D> {
     /// # Errors
     /// If the disk fails. The store then accepts no more writes.
     pub fn trim(&self, oldest_kept: Revision) -> Result<(), StoreError> {
+        self.delete(|kept| forget(kept, oldest_kept))
+    }
+
+    /// Drops the flushed memtables without events, if the cluster version of this flush allows it. No trim would reach them in
+    /// a cluster that only renews leases, because they follow its last change.
+    ///
+    /// # Errors
+    /// If the disk fails. The store then accepts no more writes.
+    pub(crate) fn drop_empty(&self, flushed: &FlushMetadata) -> Result<(), StoreError> {
+        planted!("empty_history_files_stay" => return Ok(()));
+        match flushed.rules().drops_empty_history {
+            true => self.delete(forget_empty),
+            false => Ok(()),
+        }
+    }
+
+    /// Durably deletes the files of the memtables that `forget` removes.
+    fn delete(
+        &self,
+        forget: impl FnOnce(&mut Kept<D::File>) -> Vec<Arc<MemtableHistory<D::File>>>,
+    ) -> Result<(), StoreError> {
         let _writer = self.writer();
         self.shared.check_running()?;
-        let dropped = self.shared.change(|kept| forget(kept, oldest_kept));
+        let dropped = self.shared.change(forget);
         if dropped.is_empty() {
             return Ok(());
         }
@@ -319,4 +340,16 @@ fn forget<F: crate::disk::DiskFile>(
         kept.memtables = Arc::new(kept.memtables[count..].to_vec());
     }
     dropped
+}
+
+/// Removes the memtables that have neither events nor a gap in the revisions, and returns them. The first one stays, because it
+/// marks the start of history, and so do those that a start or a repair needs.
+fn forget_empty<F: crate::disk::DiskFile>(kept: &mut Kept<F>) -> Vec<Arc<MemtableHistory<F>>> {
+    let needed_from = kept.ingested.min(kept.losses.being_replaced().or(kept.ingested));
+    let is_needless = |memtable: &mut Arc<MemtableHistory<F>>| {
+        Some(memtable.number) < needed_from && memtable.ends_without_events() == Some(memtable.span().before)
+    };
+    let memtables = Arc::make_mut(&mut kept.memtables);
+    let after_first = memtables.len().min(1);
+    memtables.extract_if(after_first.., is_needless).collect()
 }

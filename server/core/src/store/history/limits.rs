@@ -31,7 +31,7 @@ pub struct HistoryStatistics {
     pub events: u64,
     /// Size of the events that wait to be written, in bytes.
     pub pending_bytes: u64,
-    /// Statistics of each memtable, oldest first, without gaps.
+    /// Statistics of each memtable, oldest first. Those without events can be missing.
     pub memtables: Vec<MemtableHistoryStatistics>,
 }
 

@@ -18,14 +18,15 @@
 //! History::seal                                   frozen: remaining events, index and footer, synced
 //! History::image_writer .. push .. finish         flush: synced before the ingest; dropped if too large
 //! History::note_ingested                          flush: the ingest has committed
+//! History::drop_empty                             flush: deletes the files of earlier memtables without events
 //! History::trim                                   deletes the files of the oldest memtables
 //! ```
 //! # Invariants
 //! - A recovery never truncates a file. If the LSM store contains the memtables up to g, the files of later
 //!   ones are deleted, because the log is replayed, and those up to g are complete. Anything else is reported
 //!   as damage.
-//! - The retained memtables and their revisions have no gaps. Revisions that an import skips belong to the
-//!   block of its first event.
+//! - The revisions of the retained memtables have no gaps. Revisions that an import skips belong to the block of its
+//!   first event. From cluster version 6 on, the numbers of the memtables skip those without events.
 //! - The last memtable in the LSM store is not trimmed before the ingest of the next one has committed: its
 //!   two files prove at a start that history is complete.
 //! - A reader keeps the files that existed when it began; a trim removes only their names.

@@ -116,58 +116,41 @@ pub(super) fn read_files<D: Disk>(
         .filter_map(|name| FileId::parse(name))
         .filter(|id| id.store == store)
         .collect();
-    let oldest = oldest_complete(&files, store, through)?;
-    let keep = |id: &FileId| {
-        let is_flushed = through.is_some_and(|through| id.memtable <= through);
-        is_flushed && oldest.is_some_and(|oldest| oldest <= id.memtable)
-    };
-    let goes: Vec<FileId> = files.iter().copied().filter(|id| !keep(id)).collect();
-    let mut memtables = Vec::new();
-    if let (Some(oldest), Some(through)) = (oldest, through) {
-        for number in oldest.0..=through.0 {
-            memtables.push(Arc::new(open_flushed(disk, store, MemtableNumber(number))?));
-        }
-    }
+    let numbers = complete_memtables(&files, store, through)?;
+    let goes = files.into_iter().filter(|id| !numbers.contains(&id.memtable));
+    let open = |number: &MemtableNumber| open_flushed(disk, store, *number).map(Arc::new);
+    let memtables = numbers.iter().map(open).collect::<Result<Vec<_>, _>>()?;
     check_spans(&memtables)?;
-    Ok((memtables, goes))
+    Ok((memtables, goes.collect()))
 }
 
-/// The oldest memtable in the unbroken sequence of complete ones that ends with `through`. Below it no files
-/// may exist, except one that an interrupted trim has not deleted.
-fn oldest_complete(
+/// The memtables up to `through` that have both files. A trim deletes events first, so before-images alone are the rest of an
+/// interrupted one, and events alone are damage. [`check_spans`] finds out whether a memtable with events is missing.
+fn complete_memtables(
     files: &BTreeSet<FileId>,
     store: StoreNumber,
     through: Option<MemtableNumber>,
-) -> Result<Option<MemtableNumber>, StoreError> {
-    let Some(through) = through else { return Ok(None) };
-    let id = |number: u64, content| FileId {
-        store,
-        memtable: MemtableNumber(number),
-        content,
-    };
-    let missing = |number: u64| {
-        let contents = [Content::Events, Content::Images].into_iter();
-        contents
-            .map(|content| id(number, content))
-            .find(|id| !files.contains(id))
-    };
-    if let Some(missing) = missing(through.0) {
-        return Err(bad_file(missing, 0, Bad::Damaged("the file is missing")));
+) -> Result<BTreeSet<MemtableNumber>, StoreError> {
+    let has_events = |id: &&FileId| id.content == Content::Events && Some(id.memtable) <= through;
+    let numbers = files.iter().filter(has_events).map(|id| id.memtable);
+    let numbers: BTreeSet<_> = numbers.chain(through).collect();
+    for &memtable in numbers.iter().rev() {
+        for content in [Content::Events, Content::Images] {
+            let id = FileId {
+                store,
+                memtable,
+                content,
+            };
+            if !files.contains(&id) {
+                return Err(missing(id));
+            }
+        }
     }
-    let below = (1..through.0).rev().find(|number| missing(*number).is_some());
-    let Some(below) = below else {
-        return Ok(Some(MemtableNumber(1)));
-    };
-    let older = files.iter().find(|id| id.memtable.0 < below);
-    if let (Some(_), Some(missing)) = (older, missing(below)) {
-        return Err(bad_file(missing, 0, Bad::Damaged("the file is missing")));
-    }
-    // A trim deletes events first, so events without before-images cannot result from an interrupted trim.
-    if files.contains(&id(below, Content::Events)) {
-        let missing = id(below, Content::Images);
-        return Err(bad_file(missing, 0, Bad::Damaged("the file is missing")));
-    }
-    Ok(Some(MemtableNumber(below + 1)))
+    Ok(numbers)
+}
+
+fn missing(id: FileId) -> StoreError {
+    bad_file(id, 0, Bad::Damaged("the file is missing"))
 }
 
 pub(super) fn open_flushed<D: Disk>(
@@ -195,8 +178,13 @@ pub(super) fn open_flushed<D: Disk>(
 fn check_spans<F: crate::disk::DiskFile>(memtables: &[Arc<MemtableHistory<F>>]) -> Result<(), StoreError> {
     for pair in memtables.windows(2) {
         if pair[1].span().before != pair[0].span().last {
+            let id = pair[1].file_id(Content::Events);
+            if pair[0].number.next() < id.memtable {
+                let memtable = MemtableNumber(id.memtable.0 - 1);
+                return Err(missing(FileId { memtable, ..id }));
+            }
             let bad = Bad::Damaged("its revisions do not follow those of the previous memtable");
-            return Err(bad_file(pair[1].file_id(Content::Events), 0, bad));
+            return Err(bad_file(id, 0, bad));
         }
     }
     Ok(())

@@ -75,7 +75,13 @@ impl<D: Disk> History<D> {
         flushed: &FlushMetadata,
     ) -> Result<Option<Revision>, StoreError> {
         let (mut last, mut log_time_us) = (flushed.revision, flushed.log_time_us);
-        for number in (1..=flushed.memtable.0).rev().map(MemtableNumber) {
+        let names = disk
+            .list()
+            .map_err(io_error("listing", "the directory of history"))?;
+        let files = names.iter().filter_map(|name| FileId::parse(name));
+        let earlier = files.filter(|id| id.store == store && id.memtable < flushed.memtable);
+        let numbers: BTreeSet<_> = earlier.map(|id| id.memtable).chain([flushed.memtable]).collect();
+        for number in numbers.into_iter().rev() {
             match open_flushed(disk, store, number).map(|memtable| memtable.span()) {
                 Ok(span) if span.last == last || number == flushed.memtable => {
                     (last, log_time_us) = (span.before, span.first_log_time_us);

@@ -11,7 +11,7 @@ use super::memtable::MemtableHistory;
 use crate::disk::Disk;
 use crate::store::{MemtableNumber, StoreError, StoreNumber};
 
-/// Histories of memtables, oldest first, without gaps.
+/// Histories of memtables, oldest first. Their revisions have no gaps.
 pub(super) type MemtableHistories<F> = Arc<Vec<Arc<MemtableHistory<F>>>>;
 
 pub(super) struct Kept<F> {

@@ -77,6 +77,12 @@ impl<F: DiskFile> HistoryView<F> {
             .collect()
     }
 
+    /// Returns whether [`HistoryView::files`] has those of this memtable.
+    pub(in crate::store) fn has_flushed(&self, number: MemtableNumber) -> bool {
+        let is_it = |g: &Arc<MemtableHistory<F>>| g.number == number && g.images().is_some();
+        self.memtables.iter().any(is_it)
+    }
+
     /// The newest event of `key` at or below revision `at`, if it is retained. The lineage is not resolved.
     ///
     /// # Errors
@@ -274,7 +280,7 @@ impl<F: DiskFile> HistoryView<F> {
     /// Returns whether the state before `first`, the first readable memtable, is known to exist at a log time
     /// before that memtable.
     fn begins_by(&self, first: &MemtableHistory<F>, log_time_us: u64) -> bool {
-        let previous = self.memtables.iter().find(|g| g.number.next() == first.number);
+        let previous = self.memtables.iter().rfind(|g| g.number < first.number);
         first.span().before <= Revision(1)
             || (first.number == MemtableNumber(1) && first.events() > 0)
             || previous.is_some_and(|previous| previous.span().last_log_time_us <= log_time_us)

@@ -198,13 +198,9 @@ impl Memtables {
 
     /// Number of immutable memtables that are not flushed yet, including the one being flushed.
     pub(in crate::store) fn pending_flushes(&self) -> usize {
-        self.unflushed_sizes().count()
-    }
-
-    fn unflushed_sizes(&self) -> impl Iterator<Item = u64> {
         let immutable = self.immutable.iter();
         let pending = immutable.filter(|immutable| self.flushed < Some(immutable.number()));
-        pending.map(|immutable| immutable.size_bytes())
+        pending.count()
     }
 
     /// Approximate memory use of all memtables, in bytes.
@@ -215,11 +211,6 @@ impl Memtables {
             .map(|immutable| immutable.size_bytes())
             .sum();
         immutable + self.active.size_bytes()
-    }
-
-    /// The part of [`Memtables::size_bytes`] that is not flushed yet.
-    pub(in crate::store) fn unflushed_bytes(&self) -> u64 {
-        self.unflushed_sizes().sum::<u64>() + self.active.size_bytes()
     }
 
     /// Part of the memory that is the bulk of large values, in bytes.

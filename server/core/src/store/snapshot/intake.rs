@@ -25,7 +25,10 @@ pub const NO_ROOM: &str = raftkv_protocol::internal::Reason::NoRoom.text();
 
 /// A difference can always take this fraction of the free space, also of the reserve: it may bring the deletes
 /// that a nearly full disk needs. Below half of the reserve it must do so, or a series of them would fill the disk.
-const LEAST_OF_FREE: u64 = 8;
+///
+/// The leader's last deletes, of up to a quarter of the reserve, are not in its snapshot yet. A node that has stopped at half of its
+/// reserve must be able to store those keys, or it would not get the earlier deletes either.
+const LEAST_OF_FREE: u64 = 2;
 
 /// The stores in a data directory.
 pub trait Stores {

@@ -62,9 +62,12 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         };
         view.doubt_tables();
         // Taken after the view of the LSM store, so that the matching history files exist.
-        let mut files = history.view().files(flush_metadata.memtable);
-        // A flush and a trim between the two views have deleted the files of this version.
-        if files.is_empty() && flush_metadata_in(&base.view()?)?.as_ref() != Some(&flush_metadata) {
+        let history_view = history.view();
+        let mut files = history_view.files(flush_metadata.memtable);
+        // A flush between the two views, perhaps with a trim, has deleted the files of this version.
+        if !history_view.has_flushed(flush_metadata.memtable)
+            && flush_metadata_in(&base.view()?)?.as_ref() != Some(&flush_metadata)
+        {
             return Source::open(base, history);
         }
         files.reverse();

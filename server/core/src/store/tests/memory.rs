@@ -90,37 +90,3 @@ fn answers_that_sessions_keep_count_in_every_memtable_that_holds_them() {
     let (held, _) = a.store.memtables_bytes();
     assert!(a.store.table_bytes() > held / 2, "the answers are most of it");
 }
-
-/// A leader whose flush waits for disk space applies entries while they fit in memory. The next flush can wait too.
-#[test]
-fn what_fits_in_memory_leaves_room_for_the_frozen_memtable() {
-    let mut a = Applier::with_memtables(MEMTABLES_BYTES);
-    a.store.set_disk_budget(1);
-    let value = [b'v'; 1_000];
-    for round in 0..2 {
-        for number in 0..1_000 {
-            if !a.store.fits_in_memory() {
-                break;
-            }
-            let key = format!("key{round}/{number}");
-            let put = Op::Put {
-                key: key.as_bytes(),
-                value: &value,
-                lifetime: Lifetime::Unlimited,
-                previous: Previous::Unwanted,
-            };
-            let txn = Txn {
-                then: vec![put],
-                ..Txn::default()
-            };
-            a.apply(0, &Command::Txn(txn));
-        }
-        if round == 0 {
-            a.freeze();
-        }
-    }
-    // Each memtable can exceed its half by one put.
-    let expected = MEMTABLES_BYTES..MEMTABLES_BYTES + 4_000;
-    let (held, _) = a.store.memtables_bytes();
-    assert!(expected.contains(&held), "{held} bytes");
-}

@@ -6,6 +6,7 @@
 //! directories.rs  Can a copy of a directory pass for a move, or the reverse?
 //! former_machines.rs  Can a machine that was left behind win?
 //! neighbours.rs   Does a quorum serve beside other clusters, test restores and a rolled-back copy?
+//! disks.rs        Does one disk that fills cost the others anything?
 //! renewals.rs      Does a lease outlive a renewal that no disk has?
 //! script.rs       a fixed order of moves, for a profile
 //! site.rs         the flags of the machines, their client and their operator
@@ -14,6 +15,7 @@
 
 mod checks;
 mod directories;
+mod disks;
 mod former_machines;
 mod losses;
 mod neighbours;
@@ -40,6 +42,7 @@ pub(super) enum Story {
     Directories,
     FormerMachines,
     Neighbours,
+    Disks,
     Renewals,
     Script(FixedMoves),
 }
@@ -49,9 +52,10 @@ pub(super) enum Story {
 pub fn run_story_of(seed: u64, options: Options) -> Outcome {
     let story = match seed % 8 {
         0 | 4 => Story::Losses,
+        6 => Story::Disks,
         1 => Story::Directories,
         3 | 7 => Story::FormerMachines,
-        2 | 6 => Story::Renewals,
+        2 => Story::Renewals,
         _ => Story::Neighbours,
     };
     run_story(&story, seed, options)
@@ -72,7 +76,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
         Story::Directories => (Flags::Manual(3), 3),
         Story::FormerMachines => (Flags::Manual(few.max(3)), few.max(3)),
         Story::Neighbours => (Flags::Manual(1), neighbours::MACHINES),
-        Story::Renewals => (Flags::Manual(few), few),
+        Story::Disks | Story::Renewals => (Flags::Manual(few), few),
         Story::Script(script) => (Flags::Manual(script.founders), script.nodes),
     };
     let mut site = Site::new(flags, size, rng.fork(), options.trace);
@@ -81,6 +85,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
         Story::Directories => directories::story(&mut site, &mut rng),
         Story::FormerMachines => former_machines::story(&mut site, &mut rng),
         Story::Neighbours => neighbours::story(&mut site, &mut rng),
+        Story::Disks => disks::story(&mut site, &mut rng),
         Story::Renewals => renewals::story(&mut site, &mut rng),
         Story::Script(script) => script.play(&mut site, &mut rng),
     });

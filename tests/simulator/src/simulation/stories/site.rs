@@ -225,7 +225,7 @@ impl Site {
         }
     }
 
-    fn config(&self, slot: usize) -> NodeConfig {
+    pub(super) fn config(&self, slot: usize) -> NodeConfig {
         let home = self.hosts[slot].home;
         let peer = |other| (name(other), address(if other == home { slot } else { other }));
         let (listed, joined) = match self.flags {

@@ -544,8 +544,8 @@ impl World {
         let too_much = process.space.note(&process.node, local, &input);
         process.node.handle(local, input);
         let last = process.node.raft().map(|raft| raft.last().index.get());
-        if let Some(put) = too_much.filter(|put| Some(*put) <= last) {
-            let what = format!("it stores the put at {put} on a full disk");
+        if let Some(entry) = too_much.filter(|entry| Some(*entry) <= last) {
+            let what = format!("it stores the entry {entry} on a full disk");
             self.observer.violate("I51", Some(id.slot), what);
         }
         self.wants_poll(id);

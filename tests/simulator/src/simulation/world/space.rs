@@ -10,9 +10,6 @@ use raftkv_raft::{EntryKind, Index, NodeId, RoleName, Time};
 /// Time for which a leader must follow a report.
 const REPORT_HOLDS: Duration = Duration::from_secs(4);
 
-/// Number of [`EntryKind::Command`] in messages.
-const COMMAND: u8 = 1;
-
 /// What a process was told about disks.
 #[derive(Default)]
 pub(super) struct KnownSpace {
@@ -27,12 +24,12 @@ fn is_put(payload: &[u8]) -> bool {
 }
 
 impl KnownSpace {
-    /// Notes an input before the node handles it. Returns the index of a put in it that must not extend the log.
+    /// Notes an input before the node handles it. Returns the index of an entry in it that must not extend the log.
     pub(super) fn note(&mut self, node: &Replica, now: Time, input: &Input) -> Option<u64> {
         let raft = node.raft()?;
         match input {
-            Input::FreeSpace { bytes, .. } => {
-                self.is_full = *bytes < node.settings().retention.reserve_bytes / 8
+            Input::FreeSpace(measurement) => {
+                self.is_full = measurement.free_bytes < node.settings().retention.reserve_bytes / 8
             }
             Input::Peer(PeerMessage::Membership(MembershipMessage::Room(report))) => {
                 let member = NodeId(report.identity.0);
@@ -43,12 +40,11 @@ impl KnownSpace {
             }
             Input::Peer(PeerMessage::Raft(message)) if self.is_full => {
                 if let RaftBody::Append { prev, entries, .. } = &message.body {
-                    let indices = (1..).map(|offset| prev.index.saturating_add(offset));
-                    let mut new = indices
-                        .zip(entries)
-                        .filter(|(index, _)| *index > raft.last().index.get());
-                    let put = new.find(|(_, entry)| entry.kind == COMMAND && is_put(&entry.payload));
-                    return put.map(|(index, _)| index);
+                    let (last, end) = (
+                        raft.last().index.get(),
+                        prev.index.saturating_add(entries.len() as u64),
+                    );
+                    return (end > last).then_some(last + 1);
                 }
             }
             _ => {}

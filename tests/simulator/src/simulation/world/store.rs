@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_core::disk::simulated::steps::Step;
-use raftkv_core::internal::{Input, Output};
+use raftkv_core::internal::{Input, Measurement, Output};
 use raftkv_core::jobs::StoreFiles;
 use raftkv_core::life::SimulatedDirectory;
 use raftkv_core::replica::{LookupNumber, Quarantine};
@@ -97,7 +97,7 @@ fn is_checked(flushes: u64) -> bool {
 impl World {
     fn measure_space(&mut self, id: ProcessId) {
         let bytes = self.machines[id.slot].free_bytes;
-        self.handle(id, Input::FreeSpace { bytes, for_merges: 0 });
+        self.handle(id, Input::FreeSpace(Measurement::of_free(bytes)));
     }
 
     /// Starts the continuous activities of a new process.

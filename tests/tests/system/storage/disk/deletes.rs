@@ -9,7 +9,7 @@ use raftkv_harness::{
 
 use serde_json::json;
 
-use super::{PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, assert_never_stopped, leave_mib, node_with_reserve};
+use super::{LARGE_MIB, PATIENCE_SECONDS, WITH_RESERVE, assert_never_stopped, mount, node_with_reserve};
 
 const KEYS: usize = 80;
 const VALUE_BYTES: usize = 256 << 10;
@@ -34,13 +34,13 @@ fn a_delete_of_more_than_the_free_space_can_be_undone() {
     };
     let before = write_all(&cluster).to_string();
     // 14 MiB beyond the reserve.
-    leave_mib(&disk, 62);
+    disk.leave_mib(62);
     let kvctl = cluster.kvctl();
     let flush = || assert!(kvctl.output(&["backup", "-"], b"").status.success());
     flush();
     delete_all(&cluster);
     flush();
-    disk.grow();
+    disk.resize(LARGE_MIB);
     ok(kvctl.run(&[
         "undo",
         "--prefix",
@@ -166,7 +166,7 @@ fn random_keys(count: usize, bytes: usize) -> Vec<String> {
 #[test]
 fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
-    let Some(_disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+    let Some(_disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
     cluster.start_all();
@@ -197,7 +197,7 @@ fn a_volume_that_is_full_of_keys_can_be_emptied_by_small_deletes() {
 #[test]
 fn deletes_do_not_fill_a_volume_that_has_no_room_for_a_merge() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
-    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+    let Some(disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
     cluster.start_all();
@@ -208,15 +208,16 @@ fn deletes_do_not_fill_a_volume_that_has_no_room_for_a_merge() {
     }
     // History gives way, and the other program takes that space too.
     eventually("a short history", || {
-        leave_mib(&disk, 50);
+        disk.leave_mib(35);
         cluster.node(0).metric("raftkv_history_bytes") < Some(8e6)
     });
     // The deletes are refused in time, or the remaining keys become so few that a merge fits.
-    let other = leave_mib(&disk, 16);
+    let other = disk.leave_mib(16);
     let delete = |keys: &[String]| for_each(&cluster, keys, |key| json!({"delete": {"key": key}}));
     let refused = Vec::from_iter(keys.chunks(50).filter(|keys| !delete(keys)));
     for keys in &refused {
-        assert_eq!(cluster.get(0, &keys[0]).status, 200);
+        let stale = cluster.url(0, &format!("/get?key={}&consistency=stale", keys[0]));
+        assert_eq!(get(&stale).status, 200);
     }
     assert_never_stopped(cluster.node(0));
     std::fs::remove_file(other).unwrap();
@@ -228,7 +229,7 @@ fn deletes_do_not_fill_a_volume_that_has_no_room_for_a_merge() {
 #[test]
 fn expiries_wait_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
-    let Some(disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+    let Some(disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
     cluster.start_all();
@@ -240,9 +241,10 @@ fn expiries_wait_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
     while accepted < 45 && left() > 5 {
         accepted += u32::from(for_each(&cluster, &random_keys(150, 3900), put));
     }
-    leave_mib(&disk, 50);
+    disk.leave_mib(50);
     let (mut count, mut changed_at) = (None, end);
-    let keys = || get(&cluster.url(0, "/v1/kv?prefix=&count_only=true")).body["count"].as_u64();
+    let keys =
+        || get(&cluster.url(0, "/v1/kv?prefix=&count_only=true&consistency=stale")).body["count"].as_u64();
     wait_for(
         "the last expiry that fits",
         Deadline::seconds(2 * PATIENCE_SECONDS),
@@ -257,7 +259,7 @@ fn expiries_wait_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
         },
     );
     assert_never_stopped(cluster.node(0));
-    disk.grow();
+    disk.resize(LARGE_MIB);
     wait_for("all expiries", Deadline::seconds(PATIENCE_SECONDS), || {
         let present = keys();
         (present == Some(0))
@@ -269,7 +271,7 @@ fn expiries_wait_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
 #[test]
 fn a_volume_that_is_full_of_long_keys_outlasts_their_expiry_and_a_crash() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
-    let Some(_disk) = SmallDisk::mount(&cluster.data_directory(0)) else {
+    let Some(_disk) = mount(&cluster.data_directory(0)) else {
         return;
     };
     cluster.start_all();

@@ -3,7 +3,7 @@
 use raftkv_harness::{Cluster, Deadline, Links, eventually, get, incompressible, post, wait_for};
 use serde_json::json;
 
-use super::{PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, free_mib, leave_mib};
+use super::{LARGE_MIB, PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, mount};
 
 const RESERVE_MIB: u64 = 16;
 const VALUE_BYTES: usize = 256 << 10;
@@ -13,8 +13,8 @@ fn start(small: &[usize], left_mib: u64) -> Option<(Cluster, Vec<SmallDisk>)> {
     let reserve = RESERVE_MIB.to_string();
     let flags = [&WITH_RESERVE[..8], &["--disk-reserve-mib", &reserve]].concat();
     let mut cluster = Cluster::prepare_with(3, Links::Direct, &flags);
-    let mount = |node: &usize| SmallDisk::mount(&cluster.data_directory(*node));
-    let disks: Vec<_> = small.iter().map(mount).collect::<Option<_>>()?;
+    let mount_at = |node: &usize| mount(&cluster.data_directory(*node));
+    let disks: Vec<_> = small.iter().map(mount_at).collect::<Option<_>>()?;
     cluster.start_all();
     cluster.wait_until_ready();
     wait_for("the leader", Deadline::seconds(PATIENCE_SECONDS), || {
@@ -22,7 +22,7 @@ fn start(small: &[usize], left_mib: u64) -> Option<(Cluster, Vec<SmallDisk>)> {
         (printed.code == Some(0)).then_some(()).ok_or(printed.stderr)
     });
     for disk in &disks {
-        leave_mib(disk, left_mib);
+        disk.leave_mib(left_mib);
     }
     Some((cluster, disks))
 }
@@ -87,7 +87,7 @@ fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_ba
         refusal.contains("no majority of the voters has room"),
         "{refusal}"
     );
-    assert!(keys >= 10 && disks.iter().all(|disk| free_mib(disk) >= RESERVE_MIB / 8));
+    assert!(keys >= 10 && disks.iter().all(|disk| disk.free_mib() >= RESERVE_MIB / 8));
     for number in 0..keys {
         wait_for("a delete", Deadline::seconds(PATIENCE_SECONDS), || {
             let reply = cluster
@@ -150,8 +150,8 @@ fn one_follower_without_room_waits_while_the_others_continue() {
             other => Err(format!("{other:?}")),
         },
     );
-    assert!(free_mib(&disks[0]) >= RESERVE_MIB / 8);
-    disks[0].grow();
+    assert!(disks[0].free_mib() >= RESERVE_MIB / 8);
+    disks[0].resize(LARGE_MIB);
     cluster.wait_until_ready();
     cluster.wait_until_caught_up();
     assert!(cluster.get(2, &format!("key{}", keys - 1)).body["value"] == value);

@@ -1,4 +1,4 @@
-//! History and stored answers give way before a put fails, with the defaults for a small volume.
+//! History and stored answers stay within their budgets, with the defaults for a small volume.
 //!
 //! Each test writes twice the size of the volume. `VOLUMES_WRITTEN=20` makes that ten times as much.
 
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 use raftkv_harness::{Cluster, Links, Reply, agent, eventually, get, incompressible, ok, post};
 use serde_json::{Value, json};
 
-use super::{SMALL_MIB, SmallDisk, leave_mib, node_with_reserve};
+use super::{LARGE_MIB, SMALL_MIB, SmallDisk, mount, node_with_reserve};
 
 const VALUE_BYTES: usize = 60_000;
 
 fn node_with_defaults() -> Option<(Cluster, SmallDisk)> {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
-    let disk = SmallDisk::mount(&cluster.data_directory(0))?;
+    let disk = mount(&cluster.data_directory(0))?;
     cluster.start_all();
     cluster.wait_until_ready();
     Some((cluster, disk))
@@ -28,8 +28,15 @@ fn writes() -> usize {
 
 #[track_caller]
 fn put(cluster: &Cluster, key: &str, value: &str) {
-    let reply = cluster.node(0).http().set(key, value).expect("an answer");
-    assert_eq!(reply.status, 200, "{key}: {}", reply.body);
+    eventually("a put that is not part of a burst", || {
+        let reply = cluster.node(0).http().set(key, value).expect("an answer");
+        assert!(
+            matches!(reply.code(), None | Some("overloaded")),
+            "{key}: {}",
+            reply.body
+        );
+        reply.status == 200
+    });
 }
 
 #[test]
@@ -59,7 +66,7 @@ fn the_snapshot_of_a_slow_watch_gives_way() {
     watch.write_all(request.as_bytes()).expect("it is sent");
     watch.read_exact(&mut [0; 1000]).expect("the first keys");
     put(&cluster, "later", "v");
-    leave_mib(&disk, 10);
+    disk.leave_mib(10);
     eventually("the watch ends", || {
         cluster.node(0).metric("raftkv_watches") == Some(0.0)
     });
@@ -75,7 +82,7 @@ fn updates_that_keep_large_values_do_not_stop_the_node() {
         return;
     };
     // Several fit at each moment then, but not all.
-    disk.grow();
+    disk.resize(LARGE_MIB);
     // In base64 each key is `AAA` and a letter.
     let letters = ('A'..='Z').zip(0..);
     let value = incompressible(1 << 20);
@@ -127,7 +134,7 @@ fn a_new_client_deletes_on_a_full_disk() {
         return;
     };
     put(&cluster, "key", "value");
-    leave_mib(&disk, 30);
+    disk.leave_mib(30);
     eventually("puts are refused", || {
         cluster
             .node(0)
@@ -163,7 +170,7 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
             put_long_keys(&cluster, &prefix, &Value::Null).status == 200
         });
     }
-    leave_mib(&disk, 32);
+    disk.leave_mib(32);
     eventually("a full disk", || {
         cluster.node(0).metric("raftkv_disk_is_low") == Some(1.0)
     });
@@ -175,7 +182,7 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
             cluster.kvctl().run(&["delete", "--prefix", &prefix]).code == Some(0)
         });
     }
-    leave_mib(&disk, 18);
+    disk.leave_mib(18);
     let stopped = cluster
         .kvctl()
         .run(&["delete", "--prefix", "k/", "--in-portions"]);
@@ -197,7 +204,7 @@ fn a_lease_takes_no_more_keys_than_a_full_disk_can_delete() {
         .find(|reply| reply.code() == Some("too_large"))
         .expect("a refusal");
     assert!(refusal.body.to_string().contains("another lease"), "{refusal:?}");
-    leave_mib(&disk, 30);
+    disk.leave_mib(30);
     let id = granted.body["id"].to_string();
     ok(cluster.kvctl().run(&["lease", "revoke", id.trim_matches('"')]));
     cluster.stop(0);
@@ -211,7 +218,7 @@ fn a_transaction_with_more_deletes_than_the_disk_can_take_is_refused() {
     let Some((cluster, disk)) = node_with_defaults() else {
         return;
     };
-    leave_mib(&disk, 10);
+    disk.leave_mib(10);
     eventually("puts are refused", || cluster.set(0, "k", "v").status == 503);
     let deletes = |count: usize| {
         let delete = |number: usize| json!({"delete": {"key": format!("{number:01000}")}});

@@ -2,7 +2,7 @@
 
 use raftkv_harness::{Cluster, Deadline, Links, incompressible, wait_for};
 
-use super::{PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, df, free_mib, leave_mib, mount};
+use super::{LARGE_MIB, PATIENCE_SECONDS, SmallDisk, WITH_RESERVE, mount};
 
 const KEYS: usize = 80;
 const FOLLOWER: usize = 2;
@@ -27,7 +27,7 @@ fn write(cluster: &Cluster, keys: usize, round: usize) {
 fn lagging(changed: usize, left_mib: u64) -> Option<(Cluster, SmallDisk)> {
     let flags = [&WITH_RESERVE[..8], &["--disk-reserve-mib", "8"]].concat();
     let mut cluster = Cluster::prepare_with(3, Links::Direct, &flags);
-    let disk = SmallDisk::mount(&cluster.data_directory(FOLLOWER))?;
+    let disk = mount(&cluster.data_directory(FOLLOWER))?;
     cluster.start_all();
     cluster.wait_until_ready();
     write(&cluster, KEYS, 0);
@@ -40,7 +40,7 @@ fn lagging(changed: usize, left_mib: u64) -> Option<(Cluster, SmallDisk)> {
         write(&cluster, 1, 1);
     }
     (0..2).for_each(|node| cluster.node_mut(node).kill9());
-    leave_mib(&disk, left_mib);
+    disk.leave_mib(left_mib);
     Some((cluster, disk))
 }
 
@@ -96,7 +96,7 @@ fn assert_waits_for_room(cluster: &Cluster, disk: &SmallDisk) {
             .then_some(())
             .ok_or(output)
     });
-    assert!(free_mib(disk) > 8 && !disk.path.join("base-0002").exists());
+    assert!(disk.free_mib() > 8 && !disk.path.join("base-0002").exists());
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn a_follower_without_room_stays_up_says_so_and_catches_up_once_there_is_room() 
     };
     cluster.start_all();
     assert_waits_for_room(&cluster, &disk);
-    disk.grow();
+    disk.resize(LARGE_MIB);
     assert_caught_up(&cluster, KEYS);
     assert!(
         !cluster
@@ -131,11 +131,10 @@ fn a_failed_write_of_a_snapshot_does_not_stop_the_follower() {
     wait_for("the follower", Deadline::seconds(PATIENCE_SECONDS), || {
         cluster.node(FOLLOWER).http().status()
     });
-    let limit_files = |files| mount(&disk.path, &format!("remount,nr_inodes={files}")).expect("a remount");
-    limit_files(df(&disk, "iused") + 3);
+    disk.leave_files(3);
     cluster.start_all();
     assert_waits_for_room(&cluster, &disk);
-    limit_files(100_000);
-    disk.grow();
+    disk.leave_files(100_000);
+    disk.resize(LARGE_MIB);
     assert_caught_up(&cluster, 16);
 }

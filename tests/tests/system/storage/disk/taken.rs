@@ -7,19 +7,13 @@ use std::time::Duration;
 use raftkv_harness::{Cluster, Deadline, Links, wait_for};
 use raftkv_tests::ledger::{Ledger, Load, LoadPlan, assert_all_keys};
 
-use super::{PATIENCE_SECONDS, SmallDisk};
+use super::{PATIENCE_SECONDS, SmallDisk, mount};
 
 /// Fills the disks again and again, until each node has found its own full. Then frees them.
 fn take_all_space(cluster: &Cluster, disks: &[SmallDisk]) {
     let paths = Vec::from_iter(disks.iter().map(|disk| disk.path.join("of another program")));
     let files = Vec::from_iter(paths.iter().map(|path| File::create(path).expect("a file")));
-    let waits = |node: usize| {
-        cluster
-            .node(node)
-            .output()
-            .matches("the disk is full, so")
-            .count()
-    };
+    let waits = |node: usize| cluster.node(node).output().matches("disk is full").count();
     let before = waits(0) + waits(1) + waits(2);
     let block = vec![1; 1 << 20];
     wait_for("a write that waits", Deadline::seconds(PATIENCE_SECONDS), || {
@@ -30,7 +24,7 @@ fn take_all_space(cluster: &Cluster, disks: &[SmallDisk]) {
             assert!(node.is_running(), "{}", node.output_tail());
         }
         let count = waits(0) + waits(1) + waits(2) - before;
-        (count >= 4).then_some(()).ok_or(count)
+        (count >= 3).then_some(()).ok_or(count)
     });
     paths
         .iter()
@@ -49,8 +43,8 @@ fn nodes_wait_while_their_volumes_are_full_and_continue_without_a_restart() {
             reserve_mib,
         ];
         let mut cluster = Cluster::prepare_with(3, Links::Direct, &flags);
-        let mount = |node| SmallDisk::mount(&cluster.data_directory(node));
-        let Some(disks) = (0..3).map(mount).collect::<Option<Vec<_>>>() else {
+        let mount_at = |node| mount(&cluster.data_directory(node));
+        let Some(disks) = (0..3).map(mount_at).collect::<Option<Vec<_>>>() else {
             return;
         };
         cluster.start_all();

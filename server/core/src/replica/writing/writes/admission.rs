@@ -16,16 +16,12 @@ use raftkv_raft::{Index, Time};
 use super::WaitingWrite;
 use super::window::{LONE_US, Owner, SHARED_US, Window, is_open_ended, owner_of, weight_of};
 use crate::replica::shared::expiry::Expiry;
-use crate::replica::shared::space::{RECLAIM_TIME, RoomForPuts};
 use crate::replica::writing::backlog::{Backlog, REPORT_INTERVAL, REPORTED_DELAY};
 use crate::replica::writing::throttle::LEAST_BURST_BYTES;
 use crate::shares::Shares;
 
 /// Time after which the write of a large share is refused.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
-
-// Otherwise a put on a full disk would be refused as too much work.
-const _: () = assert!(RECLAIM_TIME.as_micros() < LONGEST_WAIT.as_micros());
 
 /// Share up to which a client waits until its timeout, and does not wait for followers, in microseconds.
 const SMALL_SHARE_US: u64 = SHARED_US;
@@ -57,8 +53,8 @@ const WRITE_OVERHEAD_BYTES: u64 = 176;
 
 const TOO_MUCH_WORK: &str = "writes arrive faster than the cluster can commit and apply them, and the clients that \
     cause the most work are refused first; nothing was proposed, retry later";
-const SLOW_FLUSH: &str = "writes arrive faster than this node's disk can store them, or return their space; nothing was \
-    proposed, retry later";
+const SLOW_FLUSH: &str =
+    "writes arrive faster than this node's disk can store them; nothing was proposed, retry later";
 
 fn memtable_bytes(write: &WaitingWrite) -> u64 {
     write.stored_bytes() + WRITE_OVERHEAD_BYTES
@@ -79,7 +75,6 @@ struct Room {
     open_places: usize,
     /// See [`Admission::select`].
     allowance: u64,
-    disk: Option<RoomForPuts>,
     /// Growth of the memtable by the writes so far.
     bytes: u64,
 }
@@ -89,14 +84,6 @@ impl Room {
     fn has_bytes_for(&self, write: &WaitingWrite) -> bool {
         self.bytes + memtable_bytes(write) <= self.allowance
             || (self.bytes == 0 && self.allowance >= LEAST_BURST_BYTES)
-    }
-
-    /// Returns whether a put waits for disk space. A put that is too large to wait passes, and gets `no_space`.
-    fn lacks_disk_for(&self, write: &WaitingWrite) -> bool {
-        let bytes = memtable_bytes(write);
-        let waits =
-            |disk: RoomForPuts| self.bytes + bytes > disk.free_bytes && bytes <= disk.most_waiting_bytes;
-        self.disk.is_some_and(waits) && write.command.grows_the_store()
     }
 }
 
@@ -114,10 +101,8 @@ pub(super) struct Admission {
     selected: (u64, bool),
     /// Time of the next attempt; `None`: after the next applied entry.
     attempt_at: Option<Time>,
-    /// Whether a flush or a lack of space has delayed a write in the last attempt.
+    /// Whether a flush has delayed a write in the last attempt.
     is_slowed: bool,
-    /// Size of the largest put that has waited for disk space in that attempt.
-    wanted_disk_bytes: Option<u64>,
     /// Time until which large shares wait for a follower.
     held_until: Time,
     /// Time of the next search for writes to refuse.
@@ -140,10 +125,6 @@ impl Admission {
         if self.is_slowed { self.len() } else { 0 }
     }
 
-    pub(super) fn take_wanted_disk_bytes(&mut self) -> Option<u64> {
-        self.wanted_disk_bytes.take()
-    }
-
     pub(super) fn describe(&self, now: Time, backlog: &mut Backlog) {
         backlog.queued_writes = self.len();
         backlog.refused_writes = self.refused;
@@ -158,14 +139,8 @@ impl Admission {
     }
 
     /// Replaces the new writes in `batch` by those that enter the log now, and returns their size in the memtable.
-    /// `allowance` is the size that a flush allows, and `disk` the space for which puts wait; `None`: unlimited.
-    pub(super) fn select(
-        &mut self,
-        now: Time,
-        batch: &mut Vec<WaitingWrite>,
-        allowance: Option<u64>,
-        disk: Option<RoomForPuts>,
-    ) -> u64 {
+    /// `allowance` is the size that a flush allows; `None`: unlimited.
+    pub(super) fn select(&mut self, now: Time, batch: &mut Vec<WaitingWrite>, allowance: Option<u64>) -> u64 {
         let (mut weight, mut bytes, mut has_open) = (0, 0, false);
         for write in batch.iter() {
             self.window.hear(now, write.command.sender());
@@ -174,9 +149,8 @@ impl Admission {
             has_open |= is_open_ended(&write.command);
         }
         let allowance = allowance.unwrap_or(u64::MAX);
-        let disk_bytes = disk.map_or(u64::MAX, |disk| disk.free_bytes);
         let is_plain = !has_open && self.is_empty() && now >= self.held_until;
-        if is_plain && bytes <= allowance.min(disk_bytes) && weight <= self.window.room(now) {
+        if is_plain && bytes <= allowance && weight <= self.window.room(now) {
             self.selected = (weight, false);
             return bytes;
         }
@@ -189,7 +163,6 @@ impl Admission {
             weight: self.window.room(now),
             open_places: self.window.open_places(),
             allowance,
-            disk,
             bytes: 0,
         };
         let mut taken = self.take_turns(now, &mut room);
@@ -263,11 +236,6 @@ impl Admission {
                 mark("write waits for a follower");
                 continue;
             }
-            if room.lacks_disk_for(write) {
-                self.wanted_disk_bytes = self.wanted_disk_bytes.max(Some(memtable_bytes(write)));
-                self.is_slowed = true;
-                continue;
-            }
             if !room.has_bytes_for(write) {
                 mark("writes slowed");
                 self.is_slowed = true;
@@ -284,10 +252,10 @@ impl Admission {
         taken
     }
 
-    /// Notes that the selected batch is in the log. Its entries begin at `first`, `apart` indices from each other.
-    pub(super) fn proposed(&mut self, now: Time, (first, apart): (Index, u64), batch: &[WaitingWrite]) {
+    /// Notes that the selected batch is in the log. Its entries begin at `first`.
+    pub(super) fn proposed(&mut self, now: Time, first: Index, batch: &[WaitingWrite]) {
         let (weight, may_have_open) = self.selected;
-        let index = |number: usize| first.plus(number as u64 * apart);
+        let index = |number: usize| first.plus(number as u64);
         if may_have_open {
             for (number, write) in batch.iter().enumerate() {
                 if is_open_ended(&write.command) {

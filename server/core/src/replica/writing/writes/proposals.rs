@@ -1,7 +1,5 @@
 //! The log entries for a batch of writes.
 
-use std::iter;
-
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{Author, ClusterVersion};
 use raftkv_raft::{EntryKind, Proposal, Stamp};
@@ -32,18 +30,11 @@ pub(super) fn of_writes(batch: &[WaitingWrite], stamp: Stamp) -> Vec<Proposal> {
     batch.iter().map(proposal).collect()
 }
 
-/// Creates the entry that precedes a batch and names its authors; `None` if there are none. The entries of the
-/// writes are `apart` indices from each other.
-pub(super) fn of_authors(
-    batch: &[WaitingWrite],
-    apart: u64,
-    stamp: Stamp,
-    version: ClusterVersion,
-) -> Option<Proposal> {
+/// Creates the entry that precedes a batch and names its authors; `None` if there are none.
+pub(super) fn of_authors(batch: &[WaitingWrite], stamp: Stamp, version: ClusterVersion) -> Option<Proposal> {
     let authors = batch.iter().map(|write| write.command.author().map(Author::name));
     let is_named = authors.clone().any(|author| author.is_some());
     is_named.then(|| {
-        let authors = authors.flat_map(|author| iter::repeat_n(author, apart as usize));
         let (kind, payload) = match version {
             ClusterVersion::V1 => (EntryKind::Noop, BatchAuthors::payload(authors)),
             _ => (

@@ -1,73 +1,96 @@
-//! Refusals of writes for which the leader's disk has no room (R104). `surveys.rs` has those for the deletes of ranges.
+//! Refusals of writes for lack of disk space (R104). `surveys.rs` has those for the deletes of ranges.
 
 use raftkv_protocol::{Command, ErrorCode, decode_command};
+use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
 
-use super::WaitingWrite;
+use super::{WaitingWrite, Writes};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::space::{EXHAUSTED, deleted_bytes};
+use crate::replica::shared::space::{Fit, deleted_bytes};
 
 pub(super) const NO_ROOM_TO_DELETE: &str =
     "a delete writes its keys again, and the disk has no room for so many; nothing was changed";
 
-/// Refuses the puts of `batch` for which there is no disk space.
-pub(super) fn refuse_without_space(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
-    let lacks_room =
-        |write: &mut WaitingWrite| !core.space.takes(write.stored_bytes()) && write.command.grows_the_store();
-    for write in Vec::from_iter(batch.extract_if(.., lacks_room)) {
-        mark("put refused for want of space");
-        out.answer(
-            write.ticket,
-            core.refusal(ErrorCode::NoSpace, &core.space.explanation()),
-        );
-    }
-    refuse_large_deletes(core, batch, out);
-    refuse_large_leases(core, batch, out);
-    refuse_all_if_exhausted(core, batch, out);
-    if core.space.is_recovering() && batch.iter().any(|write| write.command.grows_the_store()) {
-        core.space.note_put();
-    }
+const TOO_LARGE: &str = "the leader's disk has too little free space for a write of this size, which can take four times as \
+    much; nothing was written. Free disk space, or write less at once";
+
+const TOO_FAST: &str = "puts arrive faster than the leader can measure the space that they take on its small disk; nothing \
+    was written, retry";
+
+/// What happens to a write that is not proposed.
+enum Verdict {
+    Refused(ErrorCode, String),
+    /// The leader is low, but a quorum is not, so it is about to hand over. One disk must not cost the clients an error.
+    WaitsForSuccessor,
 }
 
-/// Refuses all writes before they fill a disk on which no merge can free the space of deleted keys.
-fn refuse_all_if_exhausted(core: &mut Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
-    if !core.space.lacks_room_for_merges() {
-        return;
+/// Decides about a put. This is the only place that refuses one for lack of space. `None`: it is accepted, or is no put.
+fn judge(core: &mut Core, write: &WaitingWrite) -> Option<Verdict> {
+    let space = &mut core.space;
+    let fit = match space.is_low() || space.voters.lack().is_some() {
+        true => None,
+        false => Some(space.take(write.stored_bytes())),
+    };
+    // Most writes are spared the decoding of their command.
+    if fit == Some(Fit::Yes) || !write.command.grows_the_store() {
+        return None;
     }
-    let lacks_room = |write: &mut WaitingWrite| {
-        if write.command.only_reads() {
-            return false;
+    Some(match (space.voters.lack(), fit) {
+        (Some(lack), _) => {
+            let own = space.explanation().map(|own| format!(". On the leader, {own}"));
+            let message = format!(
+                "{}; nothing was written{}",
+                lack.explanation(),
+                own.unwrap_or_default()
+            );
+            Verdict::Refused(ErrorCode::NoSpace, message)
         }
-        let could_fill = core.could_fill_the_disk();
-        if !could_fill {
-            core.space.note_unmeasured(write.command.encoded().len() as u64);
+        (None, None) => Verdict::WaitsForSuccessor,
+        (None, Some(Fit::No)) => Verdict::Refused(ErrorCode::NoSpace, TOO_LARGE.to_owned()),
+        (None, Some(_)) => Verdict::Refused(ErrorCode::Overloaded, TOO_FAST.to_owned()),
+    })
+}
+
+impl Writes {
+    /// Removes the writes of `batch` for which there is no disk space.
+    pub(super) fn refuse_without_space(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        batch: &mut Vec<WaitingWrite>,
+        out: &mut Outbox,
+    ) {
+        let mut verdicts = Vec::new();
+        let is_held_back =
+            |write: &mut WaitingWrite| judge(core, write).map(|it| verdicts.push(it)).is_some();
+        let held_back = Vec::from_iter(batch.extract_if(.., is_held_back));
+        for (write, verdict) in held_back.into_iter().zip(verdicts) {
+            match verdict {
+                Verdict::Refused(code, message) => {
+                    mark("put refused for want of space");
+                    out.answer(write.ticket, core.refusal(code, &message));
+                }
+                Verdict::WaitsForSuccessor => {
+                    self.delay_retry(now);
+                    self.wait_for_leader(core, write, out);
+                }
+            }
         }
-        could_fill
-    };
-    let refused = Vec::from_iter(batch.extract_if(.., lacks_room));
-    let (code, message) = match core.is_disk_exhausted() {
-        true => (ErrorCode::NoSpace, EXHAUSTED),
-        false => (
-            ErrorCode::Overloaded,
-            "the disk is tight, and earlier changes are not flushed yet; nothing was proposed, retry",
-        ),
-    };
-    for write in refused {
-        out.answer(write.ticket, core.refusal(code, message));
+        refuse_large_deletes(core, batch, out);
+        refuse_large_leases(core, batch, out);
     }
 }
 
 /// Refuses the transactions without a put that name more keys than the disk can delete.
 fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Outbox) {
-    if batch.is_empty() || core.space.most_deleted_bytes().is_none() {
+    let Some(most) = core.space.most_deleted_bytes(core.store.memtables_bytes().1) else {
         return;
-    }
-    let space = core.space.after_memtable(core.store.memtables_bytes().1);
+    };
     let is_too_large = |write: &mut WaitingWrite| {
         let encoded = write.command.encoded();
         let needed = encoded.len() as u64 + deleted_bytes((0, encoded.len() as u64));
-        space.most_deleted_bytes().is_some_and(|most| needed > most)
+        needed > most
             && is_transaction(encoded)
             && !write.command.only_reads()
             && !write.command.grows_the_store()

@@ -98,7 +98,7 @@ impl Writes {
         if batch.is_empty() {
             return;
         }
-        let is_tight = core.space.most_deleted_bytes().is_some();
+        let is_tight = core.space.most_deleted_bytes(0).is_some();
         self.survey_each(core, batch, |write| counted_ranges(write, is_tight), out);
         if !core.store.is_within_entry() && self.surveys.may_be_long() {
             self.survey_each(core, batch, needed_ranges, out);
@@ -223,8 +223,8 @@ impl Writes {
 
 /// The refusal of a delete of this size, if the disk has no room for it.
 fn refusal_of_delete(core: &Core, bytes: u64) -> Option<Response> {
-    let space = core.space.after_memtable(core.store.memtables_bytes().1);
-    let most = space.most_deleted_bytes().filter(|most| bytes > *most)?;
+    let most = core.space.most_deleted_bytes(core.store.memtables_bytes().1);
+    let most = most.filter(|most| bytes > *most)?;
     // Clients halve a delete that is too large, and would use up the rest.
     let (code, cure) = match most > LEAST_DELETED_BYTES {
         true => (ErrorCode::TooLarge, "Free disk space, or delete narrower ranges"),

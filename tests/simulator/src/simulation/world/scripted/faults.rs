@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::disk::simulated::UnsyncedSectors;
-use raftkv_core::internal::Input;
+use raftkv_core::disk::{Disk, DiskFile};
+use raftkv_core::internal::{Input, Measurement};
 use raftkv_core::life::Left;
 use raftkv_protocol::ClusterVersion;
 
@@ -163,7 +164,26 @@ impl Cluster {
 
     /// Reports the free disk space to a node. After the start, which finds plenty, only the script measures it.
     pub fn measure(&mut self, machine: usize, bytes: u64) {
-        self.tell(machine, Input::FreeSpace { bytes, for_merges: 0 });
+        self.tell(machine, Input::FreeSpace(Measurement::of_free(bytes)));
+    }
+
+    /// Gives a machine's disk a size, of which another program has taken a part. Reports the free space, and returns it.
+    pub fn measure_volume(&mut self, machine: usize, volume_bytes: u64, taken_bytes: u64) -> u64 {
+        let disk = &self.world.machines[machine].disk;
+        let names = disk.list().unwrap_or_default();
+        let files = names.iter().filter_map(|name| disk.open(name).ok()?.len().ok());
+        // The tables are not among the files of the simulated disk.
+        let used_bytes = files.sum::<u64>() + self.stored_bytes(machine);
+        let free_bytes = volume_bytes.saturating_sub(taken_bytes + used_bytes);
+        // The simulator does not run the log's wait for space, so a new file of the log must always fit.
+        let segment_bytes = self.world.scenario.plan.disk.segment_size_bytes;
+        disk.limit_free_bytes(Some(free_bytes + 2 * segment_bytes));
+        let measurement = Measurement {
+            volume_bytes,
+            ..Measurement::of_free(free_bytes)
+        };
+        self.tell(machine, Input::FreeSpace(measurement));
+        free_bytes
     }
 
     /// Limits the free space of a machine's disk, and reports it to the node.

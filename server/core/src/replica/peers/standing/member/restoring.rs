@@ -51,7 +51,7 @@ pub(crate) struct Restoring {
     pub(super) peers: Vec<Peer>,
     /// The nodes that have waited with the same data, and are no members yet. They are admitted without an operator.
     pub(super) copies: BTreeSet<Peer>,
-    pub(super) listening_until: Time,
+    pub(in crate::replica) listening_until: Time,
     /// The leader of a superseded cluster that has called during the first start.
     old_leader: Option<Peer>,
     /// Whether this process has begun a cluster that has fewer members than `--peers` lists.

@@ -1,0 +1,224 @@
+//! The three states of a disk, and what the disks of a majority decide (R104, R130).
+
+use std::time::Duration;
+
+use raftkv_core::internal::{Gate, Output};
+use raftkv_protocol::{Command, Consistency, ErrorCode, Force, MemberCommand, Request, Revision};
+
+use super::cluster::{Cluster, code, delete, found, get, name, put};
+use super::gate::{assert_refuses_at_once, ends_of_watches};
+use super::space::{RESERVE, filled, problem, roles, value, with_stopped_follower};
+use super::tenure::{granted, lease, write};
+
+const SECOND: Duration = Duration::from_secs(1);
+const PLENTY: u64 = 1 << 30;
+
+/// A reserve whose 16th holds the history of a few values.
+const LARGE_RESERVE: u64 = 16 * 50_000;
+
+fn measure_all(cluster: &mut Cluster, bytes: u64) {
+    (0..3).for_each(|machine| cluster.measure(machine, bytes));
+    cluster.run_for(Duration::from_millis(10));
+}
+
+/// The oldest revision that the log has left each node.
+fn oldest_kept(cluster: &Cluster) -> [u64; 3] {
+    [0, 1, 2].map(|machine| cluster.node(machine).store().unwrap().oldest_kept().0)
+}
+
+fn warnings(cluster: &mut Cluster, machine: usize) -> String {
+    let text = |output| match output {
+        Output::LogWarning(text) => Some(text),
+        _ => None,
+    };
+    cluster
+        .take_unanswered(machine)
+        .into_iter()
+        .filter_map(text)
+        .collect()
+}
+
+#[test]
+fn r130_a_leader_that_is_low_for_a_moment_costs_neither_history_nor_a_put() {
+    let mut cluster = filled(10, |_| {});
+    let (leader, _) = roles(&cluster);
+    cluster.measure(leader, RESERVE - 1);
+    assert_eq!(code(&cluster.call(leader, put("k", "v"))), None);
+    assert_ne!(cluster.leader(), Some(leader));
+    cluster.run_for(4 * SECOND);
+    cluster.measure(leader, 2 * RESERVE);
+    // It leads again, with little more than its reserve.
+    let to = Some(name(leader + 1));
+    cluster.run_for(SECOND);
+    let transfer = Request::Member(MemberCommand::TransferLeader { to });
+    assert_eq!(code(&cluster.call(leader, transfer)), None);
+    assert_eq!(code(&cluster.call(leader, delete("large0"))), None);
+    cluster.run_for(10 * SECOND);
+    assert_eq!((cluster.leader(), oldest_kept(&cluster)), (Some(leader), [1; 3]));
+}
+
+#[test]
+fn r130_history_that_one_node_has_lost_stays_on_the_others_when_it_leads() {
+    let mut cluster = filled(30, |_| {});
+    let (_, [poor, _]) = roles(&cluster);
+    cluster.measure(poor, RESERVE - 1);
+    super::space::delete_together(&mut cluster, 30);
+    cluster.run_for(SECOND);
+    assert!(cluster.oldest_readable(poor) > Revision(30));
+    cluster.measure(poor, PLENTY);
+    cluster.run_for(SECOND);
+    let to = Some(name(poor + 1));
+    let transfer = Request::Member(MemberCommand::TransferLeader { to });
+    assert_eq!(code(&cluster.call(poor, transfer)), None);
+    assert_eq!(code(&cluster.call(poor, put("k", &value(b'y')))), None);
+    cluster.run_for(SECOND);
+    assert_eq!((cluster.leader(), oldest_kept(&cluster)), (Some(poor), [1; 3]));
+}
+
+#[test]
+fn r130_a_low_majority_keeps_history_up_to_a_16th_of_the_reserve_and_says_so() {
+    let mut cluster = filled(20, |config| config.retention.reserve_bytes = LARGE_RESERVE);
+    let (leader, _) = roles(&cluster);
+    measure_all(&mut cluster, LARGE_RESERVE - 1);
+    cluster.run_for(SECOND);
+    // Four values fit, the last revision is 21, and a memtable has up to three of them.
+    let [oldest, ..] = oldest_kept(&cluster);
+    assert!(
+        (18..=20).contains(&oldest) && oldest_kept(&cluster) == [oldest; 3],
+        "{oldest}"
+    );
+    assert!(
+        warnings(&mut cluster, leader).contains(&format!("the history before revision {oldest} is given up"))
+    );
+    assert!(problem(&cluster, leader).contains("history is given up"));
+    let deleted = cluster.call(leader, delete("large0")).header.revision;
+    cluster.run_for(SECOND);
+    assert!(
+        oldest_kept(&cluster)[0] < deleted.0,
+        "a small delete can be undone"
+    );
+}
+
+#[test]
+fn r104_renewals_on_a_low_disk_cause_no_flush() {
+    let mut cluster = filled(0, |config| {
+        config.retention.freeze_log_bytes = 1 << 20;
+        config.store.memtables_bytes = 1 << 20;
+    });
+    let (id, ttl_ms) = (None, 2_000);
+    let id = granted(&cluster.call(0, write(&Command::GrantLease { id, ttl_ms })));
+    measure_all(&mut cluster, RESERVE - 1);
+    cluster.run_for(SECOND);
+    let memtables = |cluster: &Cluster| [0, 1, 2].map(|at| cluster.node(at).store().unwrap().memtable());
+    let before = memtables(&cluster);
+    for _ in 0..100 {
+        assert_eq!(
+            code(&cluster.call(0, write(&Command::RenewLeases { ids: vec![id] }))),
+            None
+        );
+        cluster.run_for(SECOND / 4);
+    }
+    assert_eq!(memtables(&cluster), before);
+}
+
+#[test]
+fn r104_the_blocks_of_small_writes_count_for_the_log_of_a_small_disk() {
+    let mut cluster = filled(0, |config| {
+        config.retention.freeze_log_bytes = 1 << 30;
+        config.store.memtables_bytes = 1 << 30;
+    });
+    // Memtables and log may take 4 MiB each, which are 1,024 blocks.
+    measure_all(&mut cluster, 8 << 20);
+    let first = cluster.node(0).store().unwrap().memtable();
+    for (writes, is_flushed) in [(400, false), (700, true)] {
+        (0..writes).for_each(|_| assert_eq!(code(&cluster.call(0, put("k", "v"))), None));
+        assert_eq!(cluster.node(0).store().unwrap().memtable() > first, is_flushed);
+    }
+}
+
+#[test]
+fn r104_puts_beyond_the_last_measurement_are_overloaded_and_one_that_never_fits_gets_no_space() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    let large = |cluster: &mut Cluster| code(&cluster.call(leader, put("large0", &value(b'y'))));
+    for _ in 0..2 {
+        cluster.measure(leader, 2 * RESERVE + 20_000);
+        assert_eq!(
+            [large(&mut cluster), large(&mut cluster)],
+            [None, Some(ErrorCode::Overloaded)]
+        );
+    }
+    cluster.measure(leader, RESERVE + RESERVE / 2);
+    assert_eq!(large(&mut cluster), Some(ErrorCode::NoSpace));
+    assert_eq!(code(&cluster.call(leader, put("k", "v"))), None);
+    assert_eq!(oldest_kept(&cluster), [1; 3]);
+}
+
+#[test]
+fn r160_a_full_follower_sends_its_clients_away_until_it_has_space() {
+    let (mut cluster, full) = with_stopped_follower(false);
+    assert_eq!(cluster.node(full).gate(), Gate::Full);
+    assert_eq!(ends_of_watches(&mut cluster, full), 1);
+    assert_refuses_at_once(&mut cluster, full, ErrorCode::NotServing);
+    let (name, force) = (name(full + 1), Force::No);
+    let removal = cluster.ask(full, Request::Member(MemberCommand::Remove { name, force }));
+    let refusal = cluster.answer(removal).unwrap().outcome.clone().unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::NotServing);
+    assert!(refusal.message.contains("disk is full") && refusal.leader.is_some());
+    assert!(found(&cluster.call(full, get("large0", Consistency::Stale))).is_some());
+
+    cluster.leave_free(full, PLENTY);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    assert_eq!(code(&cluster.call(full, put("k", "v"))), None);
+}
+
+#[test]
+fn r104_a_follower_at_the_floor_stores_not_even_a_delete_but_votes() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, [full, other]) = roles(&cluster);
+    cluster.measure(full, RESERVE / 8 - 1);
+    let last = |cluster: &Cluster| cluster.node(full).raft().unwrap().last();
+    let before = last(&cluster);
+    assert_eq!(code(&cluster.call(leader, delete("large0"))), None);
+    cluster.run_for(2 * SECOND);
+    assert_eq!(last(&cluster), before);
+    cluster.kill(leader);
+    cluster.run_until("the third node is elected", |cluster| {
+        cluster.node(other).raft().unwrap().role() == raftkv_raft::RoleName::Leader
+    });
+}
+
+#[test]
+fn r104_a_leader_at_the_floor_hands_over_without_an_election_time_out() {
+    let mut cluster = filled(1, |_| {});
+    let (leader, _) = roles(&cluster);
+    cluster.measure(leader, 0);
+    cluster.run_for(Duration::from_millis(20));
+    assert!(cluster.leader().is_some_and(|next| next != leader));
+}
+
+#[test]
+fn r104_leases_pause_while_all_nodes_are_at_the_floor() {
+    let mut cluster = filled(1, |_| {});
+    let (id, ttl_ms) = (None, 8_000);
+    let id = granted(&cluster.call(0, write(&Command::GrantLease { id, ttl_ms })));
+    measure_all(&mut cluster, 0);
+    cluster.run_for(20 * SECOND);
+    for machine in 0..3 {
+        assert_eq!(cluster.node(machine).gate(), Gate::Leaderless);
+        assert_eq!(
+            code(&cluster.call(machine, delete("large0"))),
+            Some(ErrorCode::NoSpace)
+        );
+        assert!(found(&cluster.call(machine, get("large0", Consistency::Stale))).is_some());
+        let problem = problem(&cluster, machine);
+        assert!(
+            problem.contains("disk is full") && !problem.contains("delete"),
+            "{problem}"
+        );
+    }
+    measure_all(&mut cluster, PLENTY);
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    assert_eq!(code(&cluster.call(0, put("k", "v"))), None);
+    assert!(lease(&mut cluster, 0, id).is_some_and(|lease| lease.remaining_ms > 5_000));
+}
