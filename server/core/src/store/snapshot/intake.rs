@@ -25,10 +25,12 @@ pub const NO_ROOM: &str = raftkv_protocol::internal::Reason::NoRoom.text();
 
 /// A difference can always take this fraction of the free space, also of the reserve: it may bring the deletes
 /// that a nearly full disk needs. Below half of the reserve it must do so, or a series of them would fill the disk.
-///
-/// The leader's last deletes, of up to a quarter of the reserve, are not in its snapshot yet. A node that has stopped at half of its
-/// reserve must be able to store those keys, or it would not get the earlier deletes either.
-const LEAST_OF_FREE: u64 = 2;
+const LEAST_OF_FREE: u64 = 8;
+
+/// The same for a node that is below its reserve already. The leader's last deletes, of up to a quarter of the reserve, are not in its
+/// snapshot yet. A node that has stopped at half of its reserve must be able to store those keys, or it would not get the earlier
+/// deletes either.
+const LEAST_OF_FREE_IF_LOW: u64 = 2;
 
 /// The stores in a data directory.
 pub trait Stores {
@@ -145,7 +147,11 @@ impl<B: Base, D: Disk> Intake<B, D> {
             return Ok(Way::Complete(Box::new(receiver.leaving_free(self.reserve_bytes))));
         }
         let free_bytes = room::free_bytes(&disk);
-        let floor_bytes = self.reserve_bytes.min(free_bytes - free_bytes / LEAST_OF_FREE);
+        let parts = match free_bytes < self.reserve_bytes {
+            true => LEAST_OF_FREE_IF_LOW,
+            false => LEAST_OF_FREE,
+        };
+        let floor_bytes = self.reserve_bytes.min(free_bytes - free_bytes / parts);
         let receiver = Receiver::begin(stores.fork(store)?, disk, store, self.last)?;
         let must_shrink = free_bytes < self.reserve_bytes / 2;
         let difference = Difference::begin(receiver.leaving_free(floor_bytes), must_shrink)?;

@@ -1,6 +1,6 @@
 //! What an operator sees of a full node, and what time alone does to a healthy one.
 
-use raftkv_harness::{Cluster, Deadline, Links, block_on, eventually, get, ok, post, wait_for};
+use raftkv_harness::{Cluster, Deadline, Links, eventually, get, ok, post, wait_for};
 use serde_json::json;
 
 use super::{PATIENCE_SECONDS, mount};
@@ -89,7 +89,7 @@ fn only_renewals_leave_nothing_behind(nodes: usize, flushes: u32) {
     assert_eq!(cluster.set(0, "k", "v").status, 200);
     let read = json!({"then": [{"get": {"key": "k"}}]}).to_string();
     let flush = |times| {
-        block_on(async {
+        crate::client::run(async {
             let endpoints = cluster.endpoints().into_iter();
             let client = |endpoint| raftkv_client::Client::builder().endpoints([endpoint]).build();
             let clients = Vec::from_iter(endpoints.map(|endpoint| client(endpoint).expect("an address")));
