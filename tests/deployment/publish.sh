@@ -300,7 +300,8 @@ the_workflow_uploads_in_order() {
 }
 
 the_packages_have_the_real_names() {
-    local page=share/doc/raftkv/docs/install.md
+    local doc=share/doc/raftkv
+    local page=$doc/docs/install.md
     tar -xOf "$FILES/raftkv-$version"-linux-*.tar.gz --wildcards "*/$page" >"$work/page"
     prints "*oci://$images/example/charts/raftkv --version $version*" cat "$work/page"
     ! grep -E 'OWNER|VERSION|not published' "$work/page" || fail "the page in the archive has placeholders"
