@@ -1,5 +1,5 @@
 # Three nodes without TLS and users. Set the image, then run: kubectl apply -f deploy/kubernetes.yaml
-# The Helm chart in deploy/helm secures the cluster and manages its members; see docs/kubernetes.md.
+# The Helm chart in deploy/helm secures the cluster and manages its members; see docs/operations/kubernetes.md.
 
 # Addresses of the nodes, which must find each other before they are ready.
 apiVersion: v1

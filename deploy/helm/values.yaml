@@ -1,4 +1,4 @@
-# The manual is docs/kubernetes.md.
+# The manual is docs/operations/kubernetes.md.
 
 # Number of voters. Change it with `helm upgrade --reuse-values`, never with `kubectl scale`.
 replicas: 3
@@ -11,7 +11,7 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
-# The volume of each node. An upgrade alone cannot change these values: see docs/kubernetes.md#larger-volumes.
+# The volume of each node. An upgrade alone cannot change these values: see docs/operations/kubernetes.md#larger-volumes.
 storage:
   size: 10Gi
   # Default: the default class of the Kubernetes cluster.

@@ -166,7 +166,7 @@ the_manual_recovers_deleted_and_overwritten_files_with_object_lock() {
         esac
     done
     refuses 'nothing can be restored' kvctl archive verify "$url"
-    commands=$(from_page docs/reference/archives.md 'Recovery with Object Lock' 1)
+    commands=$(from_page docs/operations/backups.md 'Recovery with Object Lock' 1)
     (cd "$work" && before=$before prints '*restorable*extracted*' eval "${commands/backups/locked}")
     url=$work/recovered extract_is_exact
 }

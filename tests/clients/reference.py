@@ -9,7 +9,7 @@ from textwrap import indent
 
 
 def head(language: str) -> str:
-    guide = f"[The {language} library](../{language.lower()}.md)"
+    guide = f"[The {language} library](../applications/{language.lower()}.md)"
     return (
         f"# {language} API\n\n`tests/clients/run --write` generates this page from the library. {guide} introduces it."
     )

@@ -47,7 +47,7 @@ may_time_out() { "$@" 2>"$work/errors" || grep -q 'timed out waiting' "$work/err
 # run_page HEADING NUMBER [PAGE]: runs a block of commands from the manual.
 run_page() {
     local commands
-    commands=$(from_page "${3:-kubernetes.md}" "$1" "$2")
+    commands=$(from_page "${3:-"docs/operations/kubernetes.md"}" "$1" "$2")
     commands=${commands//kubectl delete pod/may_time_out kubectl delete pod}
     eval "${commands//deploy\/helm/$chart}" >"$work/page.log"
 }
@@ -217,7 +217,7 @@ start_first_release() {
     chart=$work/first start_release --set image.tag=20260301,archive.existingClaim=backups "$@"
 }
 # return_to REVISION CHART
-return_to() { REVISION=$1 CHART=$2 run_page 'Releases of chart 0.4' 1 docs/reference/chart.md; }
+return_to() { REVISION=$1 CHART=$2 run_page 'Releases of chart 0.4' 1 docs/operations/kubernetes.md; }
 is_helm_3() { [[ $(helm version --short) == v3.* ]]; }
 secret_sums() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..uid} {..data}' | cksum; }
 secret_versions() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={.items[*].metadata.resourceVersion}'; }
@@ -345,7 +345,7 @@ a_tool_applies_the_rendered_chart_without_hooks() {
     prints "$(xargs <<<"$before")" state
     plain_sync replicas=3
     is_whole 3
-    run_page 'Argo CD and Flux' 1 docs/reference/chart.md
+    run_page 'Argo CD and Flux' 1 docs/operations/kubernetes.md
     plain_sync replicas=1
     is_whole 1
     end

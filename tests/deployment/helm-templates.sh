@@ -146,7 +146,7 @@ the_values_of_the_first_chart_are_enough() {
 }
 
 each_advised_upgrade_keeps_the_earlier_values() {
-    prints '' awk '/helm (-n .* )?upgrade .*--set/ && !/--reuse-values/' "$chart"/templates/* "$chart/values.yaml" README.md docs/*.md
+    prints '' awk '/helm (-n .* )?upgrade .*--set/ && !/--reuse-values/' "$chart"/templates/* "$chart/values.yaml" README.md docs/*/*.md
 }
 
 a_change_of_replicas_restarts_no_pod() { diff <(pod_template replicas=1) <(pod_template replicas=5); }

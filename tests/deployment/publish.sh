@@ -214,7 +214,7 @@ a_mac_gets_its_own_packages() (
 
 the_manual_has_the_real_names() {
     local name
-    tar -xOf "$FILES/raftkv-manual-$version.tar.gz" "raftkv-manual-$version/docs/install.html" >"$work/page"
+    tar -xOf "$FILES/raftkv-manual-$version.tar.gz" "raftkv-manual-$version/docs/start/install.html" >"$work/page"
     prints "*oci://$images/example/charts/raftkv *" cat "$work/page"
     ! grep -E 'OWNER|VERSION|not published' "$work/page" || fail "the page on installation has placeholders"
     grep -oP "github.com/$GITHUB_REPOSITORY/releases/download/v$version/\K[\w.-]+" "$work/page" >"$work/downloads"
@@ -301,7 +301,7 @@ the_workflow_uploads_in_order() {
 
 the_packages_have_the_real_names() {
     local doc=share/doc/raftkv
-    local page=$doc/docs/install.md
+    local page=$doc/docs/start/install.md
     tar -xOf "$FILES/raftkv-$version"-linux-*.tar.gz --wildcards "*/$page" >"$work/page"
     prints "*oci://$images/example/charts/raftkv --version $version*" cat "$work/page"
     ! grep -E 'OWNER|VERSION|not published' "$work/page" || fail "the page in the archive has placeholders"

@@ -82,7 +82,7 @@ check "it has archived the last change" prints archived inside kvctl archive log
 run rm -r /etc/default/raftkv-archive /var/lib/raftkv-archive
 check "a backup succeeds" run kvctl backup /srv/monday.backup
 run rm /etc/default/raftkv
-restore="$(sed -n '/^## All nodes are lost/,/^##/s/^ssh root@node1 //p' "$repository/docs/disasters.md")"
+restore="$(sed -n '/^## All nodes are lost/,/^##/s/^ssh root@node1 //p' "$repository/docs/operations/disasters.md")"
 run sh -ec 'systemctl stop raftkv; mv /var/lib/raftkv /var/lib/raftkv.old'
 check "the restore works as the manual prints it" run sh -ec "cd /srv; ${restore/latest.raftkv/monday.backup}"
 run systemctl start raftkv
@@ -91,7 +91,7 @@ check "the service uses the restored backup" reads first
 
 check "Debian's etcd starts" run sh -c 'systemctl start etcd || { journalctl --unit etcd; false; }'
 check "Debian's etcd stores a key" run etcdctl put greeting from-etcd
-drop_in="$(sed -n '/^mkdir -p .*etcd.service.d/,/^systemctl restart/p' "$repository/docs/replacing-etcd.md")"
+drop_in="$(sed -n '/^mkdir -p .*etcd.service.d/,/^systemctl restart/p' "$repository/docs/etcd/moving.md")"
 check "the drop-in installs as the manual prints it" run sh -ec "$drop_in"
 check "raftkv is ready in the unit of etcd" eventually prints "is ready" inside systemctl show --property=StatusText etcd
 check "it runs as the user etcd" prints "owner etcd" inside stat -c 'owner %U' /var/lib/etcd/default/raftkv

@@ -73,7 +73,7 @@ END
     cp "$work/$node.manifests/etcd.yaml" "$work/$node.original"
 }
 
-image_settings=$(from_page replacing-etcd.md kubeadm 2)
+image_settings=$(from_page docs/etcd/moving.md kubeadm 2)
 raftkv_image=$(sed -n 's/^imageRepository: //p' <<<"$image_settings")/etcd:$(sed -n 's/^imageTag: //p' <<<"$image_settings")
 mkdir "$work/bin" && ln -s "$(realpath "$RAFTKV_BIN_DIR/server")" "$work/bin/etcd"
 
@@ -133,7 +133,7 @@ the_control_plane_runs_on_etcd() {
 raftkv_takes_over_with_the_same_command_lines() {
     ctl member list | sort >"$work/members"
     local began=$SECONDS edit
-    edit=$(from_page replacing-etcd.md kubeadm 1)
+    edit=$(from_page docs/etcd/moving.md kubeadm 1)
     [[ $edit == *' /etc/kubernetes/manifests/etcd.yaml' ]] || fail "the command names another file: $edit"
     for node in "${nodes[@]}"; do
         eval "${edit% *} ${work@Q}/$node.manifests/etcd.yaml"
@@ -217,7 +217,7 @@ upgrade_m4() {
     cp "$manifests/etcd.yaml" "$work/before-upgrade.yaml"
     prints '*patched*' kubectl -n kube-system patch pod kube-scheduler-m4 --subresource status -p '{"status":{"phase":"Running"}}'
     for number in 1 2; do
-        read -ra words < <(from_page replacing-etcd.md kubeadm 3 |
+        read -ra words < <(from_page docs/etcd/moving.md kubeadm 3 |
             sed -n "s/VERSION/$(sed -n 's/^kubernetesVersion: //p' "$root/init.yaml")/; ${number}s/ *#.*//p")
         sed -i 's|image: .*|image: outdated|' "$manifests/kube-scheduler.yaml"
         prints '*annotated' mirror_scheduler

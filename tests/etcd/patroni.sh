@@ -74,13 +74,13 @@ raftkv_replaces_etcd_without_a_failover() {
     need_raftkv
     mkdir "$work/bin" && ln -s "$(realpath "$RAFTKV_BIN_DIR/server")" "$work/bin/etcd"
     before=$(sql first "$identity")
-    prints '*Success*' eval "$(from_page replacing-etcd.md Patroni 1)"
+    prints '*Success*' eval "$(from_page docs/etcd/moving.md Patroni 1)"
     for node in "${nodes[@]}"; do stop "$node" TERM; done
     sleep $((ttl + 5))
     [ "$store" = etcd ] || etcd_bin=$work/bin
     for node in "${nodes[@]}"; do start_node "$node"; done
     eventually "$etcdctl" --endpoints "$endpoints" endpoint health --cluster
-    prints '*Success*' eval "$(from_page replacing-etcd.md Patroni 2)"
+    prints '*Success*' eval "$(from_page docs/etcd/moving.md Patroni 2)"
     keeps_its_role first
     replicates first second 2
     prints "$before" sql first "$identity"

@@ -66,7 +66,7 @@ while True: print(receiver.recv(4096).decode())' "$work/notify"
 }
 
 the_drop_in_starts_raftkv_on_the_same_data() {
-    eval "$(from_page replacing-etcd.md systemd 1 | relocate)"
+    eval "$(from_page docs/etcd/moving.md systemd 1 | relocate)"
     [ "/proc/${pid[unit]}/exe" -ef "$RAFTKV_BIN_DIR/server" ] || fail "the unit does not run raftkv"
     prints 'key 1' ctl get key --rev 2
     prints OK ctl put key 2

@@ -1,4 +1,4 @@
-"""Makes the calls of docs/tutorial.md at a new node, with a client that is generated from its /openapi.json.
+"""Makes the calls of docs/start/tutorial.md at a new node, with a client that is generated from its /openapi.json.
 
 Each answer is also validated against that description.
 """

@@ -5,9 +5,9 @@ repository=$PWD
 
 # all_blocks_have_run PAGE...
 all_blocks_have_run() {
-    (cd docs && awk '
+    awk '
         /^ *(```|~~~)/ { if (in_block = !in_block) print FILENAME ": " heading " " ++number }
-        !in_block && /^#+ / { heading = substr($0, index($0, " ") + 1); number = 0 }' "${@#docs/}") >"$work/blocks"
+        !in_block && /^#+ / { heading = substr($0, index($0, " ") + 1); number = 0 }' "$@" >"$work/blocks"
     ! grep -vxFf "$FOLLOWED" "$work/blocks" || fail "these blocks have not run"
 }
 
@@ -25,7 +25,7 @@ compare() {
     pattern=$(comparable <<<"$2" | sed -E 's/[][*?\\()]/\\&/g; s/ ?\.\.\. ?/*/g')
     # shellcheck disable=SC2053
     [[ $(comparable <"$work/output") == $pattern && ($status == 0 || $2 == *'kvctl: '*) ]] ||
-        fail "docs/${page#docs/}: $1: status $status, and this output:"$'\n'"$(<"$work/output")"
+        fail "$page: $1: status $status, and this output:"$'\n'"$(<"$work/output")"
 }
 
 # follow HEADING [NUMBER]: runs a block of the section, or all of them. Sets `output` to the output of a block `console`.
@@ -39,7 +39,7 @@ follow() {
     block=$(cd "$repository" && from_page "$page" "$1" "$2") || exit
     output=
     if [[ $block != '$ '* ]]; then
-        trap 'fail "docs/${page#docs/}: $BASH_COMMAND: $(tail -n 5 "$work/output")" 2>&3' ERR
+        trap 'fail "$page: $BASH_COMMAND: $(tail -n 5 "$work/output")" 2>&3' ERR
         eval "$block" 3>&2 >"$work/output" 2>&1
         trap - ERR
     else
@@ -54,11 +54,11 @@ follow() {
             fi
         done 4<<<"$block"$'\n$ '
     fi
-    echo "${page#docs/}: $1 $2" >>"$FOLLOWED"
+    echo "$page: $1 $2" >>"$FOLLOWED"
 }
 
 # follow_in_place HEADING: replaces this shell by the command of the section's first block, which runs until it is stopped.
 follow_in_place() {
-    echo "${page#docs/}: $1 1" >>"$FOLLOWED"
+    echo "$page: $1 1" >>"$FOLLOWED"
     eval "exec $(cd "$repository" && from_page "$page" "$1" 1)"
 }

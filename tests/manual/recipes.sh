@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# Runs the programs of docs/recipes.md through the loss of the cluster's leader, and then through a crash of their own.
+# Runs the programs of docs/applications/recipes.md through the loss of the cluster's leader, and then through a crash of their own.
 # Must be sourced after pages.sh, in a private network.
 
 # The first process installs the libraries, since the private networks reach no registry.
@@ -9,10 +9,10 @@ python_recipe=(env -u PYTHONDONTWRITEBYTECODE PYTHONPATH="$libraries/python:$cac
 
 # Each block of Python is a part of one of the programs.
 the_page_shows_the_programs() {
-    python3 - <<'EOF' || fail "docs/recipes.md differs from client/examples"
+    python3 - <<'EOF' || fail "docs/applications/recipes.md differs from client/examples"
 import pathlib, re, sys
 programs = [path.read_text() for path in pathlib.Path("client/examples").glob("*.py")]
-blocks = re.findall(r"```python\n(.*?)```", pathlib.Path("docs/recipes.md").read_text(), re.DOTALL)
+blocks = re.findall(r"```python\n(.*?)```", pathlib.Path("docs/applications/recipes.md").read_text(), re.DOTALL)
 outdated = [block for block in blocks if not any(block in program for program in programs)]
 sys.exit("\n".join(outdated) or (None if blocks else "no blocks"))
 EOF
@@ -149,7 +149,7 @@ an_instance_registers_again() {
 # recipes LANGUAGE OTHER_LANGUAGE: the programs of the second language share keys with those of the first.
 recipes() {
     [ -x "$RAFTKV_BIN_DIR/examples/recipes" ] || fail "$RAFTKV_BIN_DIR has no examples: cargo build --examples"
-    page=recipes.md
+    page=docs/applications/recipes.md
     # An empty variable counts as unset.
     export KVCTL_TLS_CA=''
     # shellcheck disable=SC2317 # It is called by the checks and the page.

@@ -1,4 +1,4 @@
-//! The recipes of docs/recipes.md in one program: `cargo run -p raftkv-client --example recipes -- discovery mail`.
+//! The recipes of docs/applications/recipes.md in one program: `cargo run -p raftkv-client --example recipes -- discovery mail`.
 //!
 //! That page lists the variables of the environment.
 

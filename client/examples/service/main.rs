@@ -1,4 +1,4 @@
-//! A web service that sells seats. docs/rust-services.md explains it.
+//! A web service that sells seats. docs/applications/rust-services.md explains it.
 
 #[cfg(test)]
 mod tests;

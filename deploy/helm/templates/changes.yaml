@@ -11,7 +11,7 @@
 {{- $claim := (first .spec.volumeClaimTemplates).spec }}
 {{- $size := $claim.resources.requests.storage }}{{ $class := $claim.storageClassName | default "" }}
 {{- if or (ne (include "raftkv.bytes" $size) (include "raftkv.bytes" $.Values.storage.size)) (ne $class ($.Values.storage.className | default "")) }}
-{{- fail (printf "an upgrade cannot change the volumes: keep storage.size=%s and storage.className=%q, or follow \"Larger volumes\" in docs/kubernetes.md" $size $class) }}
+{{- fail (printf "an upgrade cannot change the volumes: keep storage.size=%s and storage.className=%q, or follow \"Larger volumes\" in docs/operations/kubernetes.md" $size $class) }}
 {{- end }}
 {{- end }}
 
@@ -38,7 +38,7 @@ pod may come before an absent one. Without a majority no pod is ready, and each 
 {{- if not $isReady }}
 {{- $absent = $pod }}
 {{- else if $absent }}
-{{- fail (printf "%s is not ready, and this change would also stop %s: wait for it. If it needs the change, follow \"Repairs\" in docs/kubernetes.md" $absent $pod) }}
+{{- fail (printf "%s is not ready, and this change would also stop %s: wait for it. If it needs the change, follow \"Repairs\" in docs/operations/kubernetes.md" $absent $pod) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -7,7 +7,7 @@
 //! A follower asks its leader for the index, and serves the read from its own state (R69). Its request and the
 //! leader's answer are two such messages. If the two nodes are no quorum, the leader needs a round. Where that
 //! takes long, it also sends the index *early*, and the follower asks the other voters itself, as *witnesses* of
-//! the term (R92). `docs/rules.md` has the proof.
+//! the term (R92). `docs/internals/rules.md` has the proof.
 
 mod distance;
 #[cfg(any(test, feature = "simulation"))]

@@ -131,7 +131,7 @@ fn not_served(encoding: Encoding, path: &str) -> Status {
         (Encoding::Json, None) => Code::NotFound,
         _ => Code::Unimplemented,
     };
-    let advice = advice.map_or("docs/etcd.md lists the methods", |(_, advice)| advice);
+    let advice = advice.map_or("docs/etcd/api.md lists the methods", |(_, advice)| advice);
     errors::own(code, &format!("{path} is not served; {advice}"))
 }
 

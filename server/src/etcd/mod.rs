@@ -1,5 +1,5 @@
 //! The etcd v3 API: translates its calls into requests of the node. It stores no data of its own.
-//! `docs/etcd.md` lists the differences from etcd.
+//! `docs/etcd/api.md` lists the differences from etcd.
 //!
 //! ```text
 //! methods.rs      table of all methods: gRPC path, gateway paths, handler

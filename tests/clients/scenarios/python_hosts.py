@@ -129,7 +129,7 @@ for name, command in HOSTS.items():
 @Scenario(ONCE, is_host=True)
 async def the_service_of_the_python_guide_passes_its_tests(t: Trial) -> None:
     service = ROOT / "client/examples/flask_service"
-    blocks = re.findall("```python\n(.*?)```", (ROOT / "docs/python-services.md").read_text(), re.DOTALL)
+    blocks = re.findall("```python\n(.*?)```", (ROOT / "docs/applications/python-services.md").read_text(), re.DOTALL)
     for file in ("shop.py", "test_shop.py"):
         assert (service / file).read_text() in blocks, f"the guide differs from {file}"
     await output_of(t, "-m", "pytest", "-pno:cacheprovider", service, PATH=f"{BINARIES}:{os.environ['PATH']}")

@@ -1,4 +1,4 @@
-"""The programs of docs/recipes.md. tests/manual/recipes.sh runs them through the loss of a node."""
+"""The programs of docs/applications/recipes.md. tests/manual/recipes.sh runs them through the loss of a node."""
 
 import asyncio
 import sys

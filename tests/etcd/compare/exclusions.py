@@ -1,4 +1,4 @@
-"""All cases in which the answers may differ. docs/etcd.md describes the intended differences."""
+"""All cases in which the answers may differ. docs/etcd/api.md describes the intended differences."""
 
 from copy import deepcopy
 

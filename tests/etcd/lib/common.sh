@@ -81,12 +81,12 @@ check() {
     done
 }
 
-# from_page FILE HEADING NUMBER: prints a block of code from a section of the manual, counted from 1. FILE is in docs/.
+# from_page FILE HEADING NUMBER: prints a block of code from a section of the manual, counted from 1.
 from_page() {
     awk -v heading="$2" -v wanted="$3" '
         /^```/ { in_block = !in_block; number += in_block && in_section; next }
         !in_block && /^#+ / { in_section = substr($0, index($0, " ") + 1) == heading }
-        in_section && in_block && number == wanted' "docs/${1#docs/}" | grep . || fail "$1 has no block $3 under $2"
+        in_section && in_block && number == wanted' "$1" | grep . || fail "$1 has no block $3 under $2"
 }
 
 # Benchmarks set the profile `packaged`.
@@ -162,7 +162,7 @@ start_node() {
 # back_to_etcd NODE: puts the files that raftkv has imported back, with the commands of the manual.
 back_to_etcd() {
     local commands
-    commands=$(from_page replacing-etcd.md 'The way back' 1)
+    commands=$(from_page docs/etcd/moving.md 'The way back' 1)
     (cd "$work/$1" && eval "${commands//member\/wal/${ETCD_WAL_DIR:-member/wal}}")
 }
 

@@ -1,4 +1,4 @@
-//! The rule for each flag of etcd 3.4 to 3.7. `docs/etcd-settings.md` has the same rows.
+//! The rule for each flag of etcd 3.4 to 3.7. `docs/etcd/settings.md` has the same rows.
 
 use Rule::{Ignored, Limit, Missing, OnlyWithData, Translated};
 

@@ -11,7 +11,7 @@ use crate::config::{Config, Invocation};
 /// The flags in the source of etcd 3.5.30 and 3.6.14, then those of 3.4 and the ignored ones. A final `?` marks a boolean one.
 const ALL_FLAGS: &str = include_str!("all_flags.txt");
 
-const MANUAL: &str = include_str!("../../../../docs/etcd-settings.md");
+const MANUAL: &str = include_str!("../../../../docs/etcd/settings.md");
 
 /// Words such as `NAME=value` in front of the flags are variables.
 fn read(line: &str) -> Result<Invocation, String> {
@@ -99,7 +99,7 @@ fn the_manual_has_each_row_of_the_table() {
     let table: String = ROWS.iter().map(row).collect();
     assert!(
         MANUAL.contains(&table),
-        "docs/etcd-settings.md needs this table:\n{table}"
+        "docs/etcd/settings.md needs this table:\n{table}"
     );
 }
 

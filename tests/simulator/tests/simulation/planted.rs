@@ -36,7 +36,7 @@ fn each_sweep_finds_a_planted_bug() {
 #[test]
 fn each_invariant_of_the_table_is_a_rule_of_the_manual() {
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let rules = std::fs::read_to_string(workspace.join("docs/rules.md"));
+    let rules = std::fs::read_to_string(workspace.join("docs/internals/rules.md"));
     let rules = rules.expect("the page");
     let words = BTreeSet::from_iter(rules.split(|letter: char| !letter.is_alphanumeric()));
     for row in rows().iter().filter(|row| row.invariant != "panic") {

@@ -1,4 +1,4 @@
-//! Runs the examples of README.md and docs/http-api.md, and compares the answers with the printed ones.
+//! Runs the examples of README.md and docs/reference/http-api.md, and compares the answers with the printed ones.
 
 use std::io::Read;
 
@@ -137,5 +137,5 @@ fn the_readme_prints_what_is_answered() {
 
 #[test]
 fn the_page_about_http_prints_what_is_answered() {
-    check(include_str!("../../../../docs/http-api.md"), 1);
+    check(include_str!("../../../../docs/reference/http-api.md"), 1);
 }

@@ -55,14 +55,14 @@ fn the_page_of_rules_has_those_that_the_code_cites() {
     let sources = files(|path| path.extension().is_some_and(|extension| extension == "rs"));
     let texts: Vec<String> = sources.iter().map(|path| read(path)).collect();
     let cited: BTreeSet<&str> = texts.iter().flat_map(|text| rules(text)).collect();
-    let page = read(&workspace().join("docs/rules.md"));
+    let page = read(&workspace().join("docs/internals/rules.md"));
     let explained: BTreeSet<&str> = rules(&page).collect();
     assert!(cited.len() > 50, "the sources were found: {cited:?}");
     let missing: Vec<_> = cited.difference(&explained).collect();
     let surplus: Vec<_> = explained.difference(&cited).collect();
-    assert!(missing.is_empty(), "cited, but not in docs/rules.md: {missing:?}");
+    assert!(missing.is_empty(), "cited, but not in docs/internals/rules.md: {missing:?}");
     assert!(
         surplus.is_empty(),
-        "in docs/rules.md, but cited nowhere: {surplus:?}"
+        "in docs/internals/rules.md, but cited nowhere: {surplus:?}"
     );
 }

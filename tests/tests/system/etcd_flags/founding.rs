@@ -49,7 +49,7 @@ fn wait_for_reason(node: &Node, reason: &str) {
     eventually(reason, || node.ready().is_err_and(|found| found.contains(reason)));
 }
 
-/// The steps of "From a snapshot" in `docs/replacing-etcd.md`.
+/// The steps of "From a snapshot" in `docs/etcd/moving.md`.
 #[test]
 fn a_snapshot_restored_with_the_flags_of_kubeadm_forms_one_cluster() {
     let site = Site::new();

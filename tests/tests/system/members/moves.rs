@@ -1,5 +1,5 @@
 //! Nodes move to other machines with the real `rsync`, and the machines that they leave behind get power again. The steps
-//! are those of docs/reference/moves.md.
+//! are those of docs/operations/members.md.
 
 use std::path::PathBuf;
 use std::process::Command;

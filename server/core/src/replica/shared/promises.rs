@@ -12,7 +12,7 @@
 //!
 //! A restarted leader *prolongs* the leases whose promises it may have forgotten. Such a lease gets no promise before its
 //! client has renewed it in the log, so the next restart need not prolong it again (R146). The mark in the state is a record
-//! of the wall-clock time, one microsecond after the renewal. `docs/rules.md` has the arguments.
+//! of the wall-clock time, one microsecond after the renewal. `docs/internals/rules.md` has the arguments.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -97,7 +97,7 @@ impl Observer {
     }
 
     /// Checks the end of a watch. A node with damaged history that is not flushed yet may also end a watch of
-    /// later changes (docs/reference/repairs.md).
+    /// later changes (docs/operations/repair.md).
     pub(crate) fn watch_ended(
         &mut self,
         slot: usize,

@@ -1,0 +1,104 @@
+# shellcheck shell=bash disable=SC2034,SC2154
+# Lost nodes, keys and secrets, and expired certificates. Sourced by tests/manual/run.
+stories[losses]='lost_nodes lost_keys'
+stories[secrets]='renewal expired_certificates lost_and_leaked_secrets'
+pages+=(docs/operations/disasters.md)
+
+renewal() {
+    cp certificates/node3.pem former.pem
+    follow 'Renewal of certificates'
+    refuses differ cmp former.pem certificates/node3.pem
+    for node in node1 node2 node3; do eventually presents "$node"; done
+}
+
+lost_nodes() {
+    page=docs/operations/disasters.md
+    lose_disks node3
+    follow 'One node or disk is lost' 1
+    follow 'One node or disk is lost' 2
+    prints blue kvctl --endpoints node3:7001 get --consistency stale app/colour
+
+    succeeds kvctl set app/colour red
+    eventually archive_has app/colour
+    ! grep -r app/colour archive || fail "the archive is not encrypted"
+    lose_disks node1 node2 node3
+    emptied_nodes_stay_closed
+    lose_disks node1 node2 node3
+    follow 'All nodes are lost' 1
+    follow 'All nodes are lost' 2
+    follow 'A new archive'
+    prints red kvctl --token-file app.token get app/colour
+
+    succeeds kvctl set app/colour green
+    eventually prints green kvctl --endpoints node1:7001 get --consistency stale app/colour
+    lose_disks node2 node3
+    follow 'The majority is lost'
+    prints green kvctl --token-file app.token get app/colour
+    ssh root@node1 'rm -r /var/lib/raftkv.*'
+    follow 'A new archive'
+}
+
+emptied_nodes_stay_closed() {
+    local node
+    for node in node1 node2 node3; do ssh "root@$node" systemctl start --no-block raftkv; done
+    all_ready
+    prints '*"code":"permission_denied"*' curl -sS --cacert certificates/ca.pem https://node1:8080/set -d '{"key":"k","value":"v"}'
+}
+
+# archive_has TEXT: the archive has a change with this text.
+archive_has() {
+    rm -rf archive && scp -r root@backup:/var/lib/raftkv-archive archive
+    kvctl archive log archive --key-file backup.key | grep -F "$1"
+}
+
+lost_keys() {
+    local section='Keys were deleted or overwritten' revision
+    eventually ssh root@backup kvctl archive status /var/lib/raftkv-archive
+    succeeds kvctl delete --prefix app/
+    follow "$section" 1
+    [[ $output =~ revision\ ([0-9]+) ]] && revision=${BASH_REMATCH[1]}
+    follow "$section" 2
+    prints green kvctl get app/colour
+    succeeds kvctl set app/colour wrong
+    eventually archive_has "$((revision + 2))"
+    follow "$section" 3
+    follow "$section" 4
+    prints green kvctl get app/colour
+}
+
+lost_and_leaked_secrets() {
+    page=docs/operations/disasters.md
+    follow 'Nobody can log in' <<<'another password'
+    KVCTL_PASSWORD='another password' eventually prints '*root*' kvctl --user root whoami
+
+    cp app.token leaked.token
+    follow 'A secret has leaked' 1
+    refuses token kvctl --token-file leaked.token get app/colour
+    prints blue kvctl --token-file app.token get app/colour
+
+    cp -r certificates leaked
+    follow 'A secret has leaked' 2
+    eventually refuses revoked kvctl --timeout 5s --tls-cert leaked/node3.pem --tls-key leaked/node3.key --endpoints node1:7001 get a
+    all_ready
+
+    follow 'A secret has leaked' 3
+    refuses certificate kvctl --timeout 5s --tls-cert leaked/root.pem --tls-key leaked/root.key get a
+    prints blue kvctl --token-file app.token get app/colour
+}
+
+expired_certificates() {
+    local name
+    page=docs/operations/disasters.md
+    for name in node1 node2 node3; do
+        openssl req -new -key "certificates/$name.key" -subj "/CN=$name" -addext "subjectAltName=DNS:$name" -out request.pem
+        succeeds openssl x509 -req -in request.pem -CA certificates/ca.pem -CAkey certificates/ca.key -copy_extensions copy \
+            -days -1 -out expired.pem
+        ssh "root@$name" systemctl stop raftkv
+        scp expired.pem "root@$name:/etc/raftkv/node.pem"
+    done
+    for name in node1 node2 node3; do ssh "root@$name" systemctl start --no-block raftkv; done
+    eventually follow 'A certificate has expired' 1
+    page=docs/operations/setup.md
+    follow 'Renewal of certificates' 1
+    all_ready
+}
