@@ -22,7 +22,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, SmallFile, SmallFileError};
 
-pub(crate) const FILE: SmallFile = SmallFile {
+#[doc(hidden)]
+pub const FILE: SmallFile = SmallFile {
     name: "identity",
     temporary_name: "identity.new",
     magic: b"RAFTKVID",
@@ -35,20 +36,19 @@ const HAS_HAD_LOG: u16 = 1 << 15;
 
 /// Fields of the file; its text is the node's name.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Fields {
+#[doc(hidden)]
+pub struct Fields {
     #[serde(with = "postcard::fixint::le")]
-    pub(crate) version: u16,
+    pub version: u16,
     #[serde(with = "postcard::fixint::le")]
-    pub(crate) name_bytes: u16,
+    pub name_bytes: u16,
     #[serde(with = "postcard::fixint::le")]
-    pub(crate) identity: u64,
+    pub identity: u64,
 }
 
 /// Reads the file as a build does that knows cluster versions up to `highest`; `None`: it does not exist.
-pub(crate) fn read(
-    disk: &impl Disk,
-    highest: ClusterVersion,
-) -> Result<Option<(Fields, String)>, SmallFileError> {
+#[doc(hidden)]
+pub fn read(disk: &impl Disk, highest: ClusterVersion) -> Result<Option<(Fields, String)>, SmallFileError> {
     let supported = u16::from(highest.0);
     match FILE.read::<Fields>(disk)? {
         Some((fields, _)) if fields.version > supported => Err(SmallFileError::NewerFormat {
@@ -62,7 +62,8 @@ pub(crate) fn read(
 
 /// Durably closes the directory to builds that do not know `version`. A directory without the file is being
 /// restored; its new log raises the version later.
-pub(crate) fn raise_version(disk: &impl Disk, version: ClusterVersion) -> io::Result<()> {
+#[doc(hidden)]
+pub fn raise_version(disk: &impl Disk, version: ClusterVersion) -> io::Result<()> {
     if version == ClusterVersion::V1 || mutant("directory_keeps_its_version") {
         return Ok(());
     }

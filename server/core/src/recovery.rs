@@ -172,11 +172,7 @@ impl BegunAnew {
     /// The origin of the directory. `backup` is the hash of the restored file; a recovery has none.
     #[must_use]
     pub fn origin(&self, backup: Option<u64>) -> Origin {
-        Origin {
-            cluster: self.membership.cluster,
-            last: self.base.index.next(),
-            backup,
-        }
+        Origin::new(self.membership.cluster, self.base.index.next(), backup)
     }
 }
 

@@ -38,12 +38,14 @@ struct Fields {
 /// When the file can not be read, or comes from a newer program.
 pub fn load<D: Disk>(disk: &D, identity: NodeId) -> Result<DamageRecord, SmallFileError> {
     match FILE.read::<Fields>(disk) {
-        Ok(Some((fields, cause))) if u64::from_le_bytes(fields.identity) == identity.0 => Ok(DamageRecord {
-            store: Some(StoreNumber(u64::from_le_bytes(fields.store))).filter(|store| store.0 != 0),
-            is_stopped: fields.is_stopped,
-            began_us: fields.began_us.map(u64::from_le_bytes),
-            cause,
-        }),
+        Ok(Some((fields, cause))) if u64::from_le_bytes(fields.identity) == identity.0 => {
+            let mut record = DamageRecord::default();
+            record.store = Some(StoreNumber(u64::from_le_bytes(fields.store))).filter(|store| store.0 != 0);
+            record.is_stopped = fields.is_stopped;
+            record.began_us = fields.began_us.map(u64::from_le_bytes);
+            record.cause = cause;
+            Ok(record)
+        }
         Ok(_) | Err(SmallFileError::Damaged { .. }) => Ok(DamageRecord::default()),
         Err(error) => Err(error),
     }

@@ -42,11 +42,11 @@ pub fn load<D: Disk>(disk: &D) -> Result<Option<Origin>, SmallFileError> {
     let Some((fields, _)) = FILE.read::<Fields>(disk)? else {
         return Ok(None);
     };
-    Ok(Some(Origin {
-        cluster: ClusterId(fields.cluster),
-        last: Index::new(fields.last).ok_or_else(|| FILE.damaged("its log index is 0"))?,
-        backup: fields.is_backup.then_some(fields.backup),
-    }))
+    Ok(Some(Origin::new(
+        ClusterId(fields.cluster),
+        Index::new(fields.last).ok_or_else(|| FILE.damaged("its log index is 0"))?,
+        fields.is_backup.then_some(fields.backup),
+    )))
 }
 
 /// Durably stores the origin.
@@ -80,11 +80,7 @@ mod tests {
 
     #[test]
     fn the_format_of_version_1_is_fixed() {
-        let origin = Origin {
-            cluster: ClusterId(0x0102),
-            last: Index::FIRST,
-            backup: Some(9),
-        };
+        let origin = Origin::new(ClusterId(0x0102), Index::FIRST, Some(9));
         let mut expected =
             b"RAFTKVOR\x01\x00\x02\x01\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x01\x09\0\0\0\0\0\0\0".to_vec();
         expected.extend_from_slice(&crc32c::crc32c(&expected).to_le_bytes());

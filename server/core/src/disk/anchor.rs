@@ -7,13 +7,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
-pub(crate) struct Anchor {
-    pub(crate) path: PathBuf,
-    pub(crate) handle: File,
+#[doc(hidden)]
+pub struct Anchor {
+    pub path: PathBuf,
+    pub handle: File,
 }
 
 impl Anchor {
-    pub(crate) fn open(path: &Path) -> io::Result<Anchor> {
+    pub fn open(path: &Path) -> io::Result<Anchor> {
         Ok(Anchor {
             path: path.to_owned(),
             handle: File::open(path)?,
@@ -21,7 +22,7 @@ impl Anchor {
     }
 
     /// Fails if the path is known to lead elsewhere. Other errors are left to the operation that follows.
-    pub(crate) fn check(&self) -> io::Result<()> {
+    pub fn check(&self) -> io::Result<()> {
         let has_moved = match (fs::metadata(&self.path), self.handle.metadata()) {
             (Ok(there), Ok(own)) => (there.dev(), there.ino()) != (own.dev(), own.ino()),
             (Err(error), _) => error.kind() == io::ErrorKind::NotFound,

@@ -19,7 +19,8 @@ mod small_file;
 use std::io;
 
 pub use aligned::AlignedBuffer;
-pub(crate) use anchor::Anchor;
+#[doc(hidden)]
+pub use anchor::Anchor;
 pub use real::{DataDirectoryError, RealDisk, RealFile};
 pub use real::{LOCK_FILE, free_bytes_of};
 pub use small_file::SmallFileError;
@@ -31,7 +32,8 @@ pub use simulated::{
 };
 
 /// Returns whether the disk is full or the quota is used up.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+#[doc(hidden)]
+pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded

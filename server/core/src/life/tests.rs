@@ -340,11 +340,7 @@ fn only_a_restore_that_has_never_served_is_emptied() {
     let whole = Images::new().whole;
     for last in [ENTRIES - 1, ENTRIES] {
         let place = copy(&whole);
-        let origin = Origin {
-            cluster: CLUSTER,
-            last: raftkv_raft::Index::new(last).unwrap(),
-            backup: Some(7),
-        };
+        let origin = Origin::new(CLUSTER, raftkv_raft::Index::new(last).unwrap(), Some(7));
         origin::store(&RealDisk::open(place.path()).unwrap(), origin).unwrap();
         let opened = open_after(place.path(), left(Restart::Superseded)).unwrap();
         assert_eq!(opened.restored.is_none(), last == ENTRIES);

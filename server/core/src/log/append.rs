@@ -215,7 +215,8 @@ impl<D: Disk> Log<D> {
 
     /// Replaces state and log by a snapshot. `switch` durably makes it the current state. That comes before the change of
     /// the log, because a start can complete a log that is behind its state, but not the reverse (R49).
-    pub(crate) fn install(
+    #[doc(hidden)]
+    pub fn install(
         &mut self,
         install: &Install,
         switch: impl FnOnce() -> Result<(), String>,

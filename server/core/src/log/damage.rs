@@ -29,6 +29,16 @@ pub struct LogDamage {
     pub through: Index,
 }
 
+#[cfg(feature = "simulation")]
+impl LogDamage {
+    /// Lets the simulator report damage that it has made up.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(cause: String, through: Index) -> LogDamage {
+        LogDamage { cause, through }
+    }
+}
+
 impl<D: Disk> LogReader<D> {
     /// Locates the damage that has caused a read error; `None`: it is no damage, or no later segment has entries.
     #[must_use]
@@ -63,7 +73,8 @@ impl<D: Disk> Log<D> {
     }
 
     /// Like [`Log::cut_damaged`], with another way to remove a file.
-    pub(crate) fn cut_damaged_by(
+    #[doc(hidden)]
+    pub fn cut_damaged_by(
         disk: &D,
         node: NodeId,
         flushed: Index,

@@ -73,7 +73,8 @@ impl LogError {
     }
 
     /// Describes the failure alone, where the node does not have to stop after it.
-    pub(crate) fn reason(&self) -> String {
+    #[doc(hidden)]
+    pub fn reason(&self) -> String {
         match self {
             LogError::Damaged { file, offset, what } => {
                 format!("log file {file} is damaged at byte {offset}: {what}")

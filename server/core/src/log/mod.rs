@@ -46,8 +46,10 @@ pub use damage::LogDamage;
 pub use discard::discard;
 pub use error::LogError;
 pub use names::is_segment;
-pub(crate) use names::{is_unfinished, owns};
-pub(crate) use readable::ReadableLog;
+#[doc(hidden)]
+pub use names::{is_unfinished, owns};
+#[doc(hidden)]
+pub use readable::ReadableLog;
 pub use reader::LogReader;
 #[doc(hidden)]
 pub use recovery::SurveyedLog;

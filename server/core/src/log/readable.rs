@@ -22,31 +22,33 @@ const CHAIN_AT: usize = 40;
 
 /// An intact batch with entries.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Piece {
+#[doc(hidden)]
+pub struct Piece {
     segment: u64,
     offset: u64,
     chain_before: u32,
     /// The entries that no later batch has replaced.
-    pub(crate) first: u64,
-    pub(crate) last: u64,
+    pub first: u64,
+    pub last: u64,
     /// Number of damaged batches right before it.
-    pub(crate) lost_before: u64,
+    pub lost_before: u64,
 }
 
 /// The readable parts of a log.
-pub(crate) struct ReadableLog<D> {
+#[doc(hidden)]
+pub struct ReadableLog<D> {
     disk: D,
-    pub(crate) owner: Option<LogOwner>,
+    pub owner: Option<LogOwner>,
     /// Ascending by their entries.
-    pub(crate) pieces: Vec<Piece>,
+    pub pieces: Vec<Piece>,
     /// The readable configuration entries, ascending.
-    pub(crate) configurations: Vec<Entry>,
+    pub configurations: Vec<Entry>,
     /// No entry of the log had a higher index; `None`: its end is unknown.
-    pub(crate) end: Option<u64>,
+    pub end: Option<u64>,
     /// Number of damaged batches after the last piece.
-    pub(crate) lost_at_end: u64,
+    pub lost_at_end: u64,
     /// Names of the damaged or missing files.
-    pub(crate) damaged: BTreeSet<String>,
+    pub damaged: BTreeSet<String>,
     /// Term of the last readable entry, and the last readable commit index.
     term: Term,
     commit: u64,
@@ -107,7 +109,7 @@ type Next = Option<(u64, u32)>;
 
 impl<D: Disk> ReadableLog<D> {
     /// Verifies every batch. A failed read counts as damage.
-    pub(crate) fn survey(disk: &D) -> Result<ReadableLog<D>, LogError> {
+    pub fn survey(disk: &D) -> Result<ReadableLog<D>, LogError> {
         let files = disk.list().map_err(io_error("listing", "the data directory"))?;
         let numbers = files.iter().filter_map(|name| match names::kind(name)? {
             FileKind::Segment(number) => Some(number),
@@ -150,7 +152,7 @@ impl<D: Disk> ReadableLog<D> {
     }
 
     /// Term and index of the last readable entry.
-    pub(crate) fn last_readable(&self) -> Option<(u64, u64)> {
+    pub fn last_readable(&self) -> Option<(u64, u64)> {
         Some((self.term.0, self.pieces.last()?.last))
     }
 
@@ -286,16 +288,16 @@ impl<D: Disk> ReadableLog<D> {
     }
 
     /// Index of the first readable entry.
-    pub(crate) fn first(&self) -> Option<u64> {
+    pub fn first(&self) -> Option<u64> {
         self.pieces.first().map(|piece| piece.first)
     }
 
-    pub(crate) fn has_entries_after(&self, index: Index) -> bool {
+    pub fn has_entries_after(&self, index: Index) -> bool {
         self.pieces.last().is_some_and(|piece| piece.last > index.get())
     }
 
     /// Returns whether all entries from `first` through `last` are readable; `None`: through the last readable one.
-    pub(crate) fn covers(&self, first: Index, last: Option<Index>) -> bool {
+    pub fn covers(&self, first: Index, last: Option<Index>) -> bool {
         let last = last.map_or(
             self.pieces.last().map_or(u64::MAX, |piece| piece.last),
             Index::get,
@@ -310,7 +312,7 @@ impl<D: Disk> ReadableLog<D> {
     }
 
     /// The entries of a piece after the index `after`.
-    pub(crate) fn entries(&self, piece: &Piece, after: Index) -> Result<Vec<Entry>, LogError> {
+    pub fn entries(&self, piece: &Piece, after: Index) -> Result<Vec<Entry>, LogError> {
         if piece.last <= after.get() {
             return Ok(Vec::new());
         }

@@ -246,12 +246,12 @@ impl<D: Disk> SurveyedLog<D> {
     }
 
     /// Term, vote and commit index.
-    pub(crate) fn hard_state(&self) -> HardState {
+    pub fn hard_state(&self) -> HardState {
         self.replay.hard_state
     }
 
     /// See [`Recovered::term_runs`].
-    pub(crate) fn term_runs(&self) -> Vec<(Index, Term)> {
+    pub fn term_runs(&self) -> Vec<(Index, Term)> {
         self.replay.outline.term_runs().to_vec()
     }
 

@@ -37,9 +37,11 @@ pub struct Roster {
     replacements: Vec<Replaced>,
     /// It is empty below cluster version 5.
     #[serde(skip)]
-    pub(crate) preference: Preference,
+    #[doc(hidden)]
+    pub preference: Preference,
     #[serde(skip)]
-    pub(crate) decisions: Decisions,
+    #[doc(hidden)]
+    pub decisions: Decisions,
     /// The addresses that no member has any more, each with the last one there, the latest first.
     #[serde(skip)]
     left: Vec<(NodeId, Address)>,
@@ -47,10 +49,11 @@ pub struct Roster {
 
 /// The members that should lead. A name outlasts the identities of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Preference {
-    pub(crate) names: Vec<NodeName>,
+#[doc(hidden)]
+pub struct Preference {
+    pub names: Vec<NodeName>,
     /// The log time from which it applies, in microseconds.
-    pub(crate) from_us: u64,
+    pub from_us: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,7 +72,8 @@ impl Replaced {
 
 /// The one who has decided on a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Initiator {
+#[doc(hidden)]
+pub enum Initiator {
     Leader,
     Operator,
 }
@@ -115,7 +119,8 @@ impl Roster {
 
     /// Gives a new node the id and the URLs of a member, and records that. After the decision of an operator, earlier
     /// replacements of the member do not count.
-    pub(crate) fn note_replacement(&mut self, old: &Member, successor: NodeId, now_us: u64, by: Initiator) {
+    #[doc(hidden)]
+    pub fn note_replacement(&mut self, old: &Member, successor: NodeId, now_us: u64, by: Initiator) {
         let (id, urls) = (self.id_of(old.identity), self.urls_of(old.identity));
         planted!("rejoin_changes_the_member_id" => let (id, urls) = (self.id_of(successor), self.urls_of(successor)));
         self.describe(successor, id, urls);
@@ -130,14 +135,16 @@ impl Roster {
     }
 
     /// Number of recent replacements of a member without an operator.
-    pub(crate) fn automatic_replacements(&self, name: &NodeName, now_us: u64) -> usize {
+    #[doc(hidden)]
+    pub fn automatic_replacements(&self, name: &NodeName, now_us: u64) -> usize {
         let counts =
             |one: &&Replaced| one.name == *name && one.is_recent(now_us) && one.by == Initiator::Leader;
         self.replacements.iter().filter(counts).count()
     }
 
     /// The roster of a cluster that supersedes `former`, and all clusters that `former` has superseded.
-    pub(crate) fn for_successor(&self, former: ClusterId) -> Roster {
+    #[doc(hidden)]
+    pub fn for_successor(&self, former: ClusterId) -> Roster {
         let ancestors = [&former].into_iter().chain(&self.decisions.ancestors);
         Roster {
             decisions: superseding(ancestors.take(MOST_CLUSTERS).copied().collect()),
@@ -146,12 +153,14 @@ impl Roster {
     }
 
     /// The clusters that this one supersedes, the latest first.
-    pub(crate) fn superseded(&self) -> &[ClusterId] {
+    #[doc(hidden)]
+    pub fn superseded(&self) -> &[ClusterId] {
         &self.decisions.ancestors
     }
 
     /// Records the addresses that `after` leaves.
-    pub(crate) fn note_left_addresses(&mut self, before: &Membership, after: &Membership) {
+    #[doc(hidden)]
+    pub fn note_left_addresses(&mut self, before: &Membership, after: &Membership) {
         let known = before
             .members
             .iter()
@@ -163,7 +172,8 @@ impl Roster {
 
     /// The addresses at which the cluster has or had a member. Releases up to 0.5 store no former ones, but the `first` members
     /// show those of the founders. A restored cluster has never had that of its first entry, which is from the backup.
-    pub(crate) fn addresses(&self, first: Option<Membership>, current: &Membership) -> BTreeSet<Address> {
+    #[doc(hidden)]
+    pub fn addresses(&self, first: Option<Membership>, current: &Membership) -> BTreeSet<Address> {
         let mut addresses = BTreeSet::from_iter(self.left.iter().map(|(_, address)| address.clone()));
         if let Some(first) = first {
             let founders = first.members.into_iter().map(|founder| founder.address);
@@ -177,7 +187,8 @@ impl Roster {
     }
 
     /// Returns whether a member that is elsewhere now is known to have been at this address.
-    pub(crate) fn has_been_at(&self, first: Option<Membership>, member: NodeId, address: &Address) -> bool {
+    #[doc(hidden)]
+    pub fn has_been_at(&self, first: Option<Membership>, member: NodeId, address: &Address) -> bool {
         let founders = first.into_iter().flat_map(|first| first.members);
         let mut known = founders
             .map(|one| (one.identity, one.address))
@@ -186,7 +197,8 @@ impl Roster {
     }
 
     /// The last node that has recently taken the place of a member.
-    pub(crate) fn successor(&self, name: &NodeName, now_us: u64) -> Option<NodeId> {
+    #[doc(hidden)]
+    pub fn successor(&self, name: &NodeName, now_us: u64) -> Option<NodeId> {
         let last = self.replacements.iter().rfind(|one| one.name == *name)?;
         last.is_recent(now_us).then_some(last.successor)
     }
@@ -250,7 +262,8 @@ impl Roster {
     /// The roster after a change of the members. A new member uses up the reservation for its address. A member
     /// that has moved loses its peer URLs, unless they contain the new address.
     #[must_use]
-    pub(crate) fn following(&self, before: &Membership, after: &Membership) -> Roster {
+    #[doc(hidden)]
+    pub fn following(&self, before: &Membership, after: &Membership) -> Roster {
         let mut next = Roster {
             reservations: self.reservations.clone(),
             profiles: BTreeMap::new(),

@@ -64,7 +64,8 @@ mod types;
 mod writing;
 
 /// The items of [`crate::internal`].
-pub(crate) mod unstable {
+#[doc(hidden)]
+pub mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
     pub use crate::replica::interface::{Found, Replica, Start};
     pub use crate::replica::peers::standing::FOUNDING_WAIT;

@@ -78,7 +78,8 @@ impl StoreError {
     }
 
     /// Returns whether a write has failed because the disk is full or the quota is used up.
-    pub(crate) fn is_full(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_full(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
             StoreError::Io { source, .. } => is_full(source),
@@ -89,7 +90,8 @@ impl StoreError {
 
     /// Returns whether the failed operation can be repeated when the disk has space. A failed sync may have dropped
     /// earlier writes, so it counts only if their file is discarded, as those of the LSM store are (R37).
-    pub(crate) fn only_lacks_space(&self) -> bool {
+    #[doc(hidden)]
+    pub fn only_lacks_space(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
             StoreError::Io { action, source, .. } => is_full(source) && !action.starts_with("syncing"),

@@ -78,16 +78,19 @@ pub mod base;
 mod compression;
 mod config;
 mod effects;
-pub(crate) mod error;
+#[doc(hidden)]
+pub mod error;
 mod flush;
 pub mod history;
 mod memory;
 mod reads;
 mod records;
 mod rules;
-pub(crate) mod salvage;
+#[doc(hidden)]
+pub mod salvage;
 pub mod snapshot;
-pub(crate) mod survey;
+#[doc(hidden)]
+pub mod survey;
 mod tables;
 #[cfg(test)]
 mod tests;
@@ -101,13 +104,16 @@ pub use apply::lookup::{BaseRecords, Looked, Missing, ReceiptsFound, ScanFound, 
 pub use apply::machine::{Applied, Store};
 #[doc(hidden)]
 pub use apply::once::IdempotencyKeys;
-pub(crate) use apply::ranges::Rewritten;
+#[doc(hidden)]
+pub use apply::ranges::Rewritten;
 pub use apply::ranges::{RangesFound, RangesWanted, ranges_of};
 pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;
 pub use error::StoreError;
-pub(crate) use error::is_disk_fault;
-pub(crate) use flush::continue_flush;
+#[doc(hidden)]
+pub use error::is_disk_fault;
+#[doc(hidden)]
+pub use flush::continue_flush;
 pub use flush::pressure::Pressure;
 pub use flush::{FlushReport, flush_memtable, rewrite_flush_metadata};
 pub use memory::memtables::ImmutableMemtable;
@@ -136,7 +142,8 @@ pub use snapshot::pointer::{current_store, make_current};
 pub use tables::auth::{AuthState, StoredLimit, User};
 #[doc(hidden)]
 pub use tables::holdings::LeaseCallers;
-pub(crate) use tables::leases::LeaseTimes;
+#[doc(hidden)]
+pub use tables::leases::LeaseTimes;
 #[doc(hidden)]
 pub use tables::once::LOCK_KEY_OWNER;
 #[cfg(any(test, feature = "simulation"))]

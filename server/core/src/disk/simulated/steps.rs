@@ -36,7 +36,8 @@ pub fn suspend_with(suspend: Option<fn(Step)>) {
 }
 
 /// Lets others run. The caller must hold no lock that they take, unless they call [`wait_for`] first.
-pub(crate) fn pause(step: Step) {
+#[doc(hidden)]
+pub fn pause(step: Step) {
     if let Some(suspend) = SUSPEND.get() {
         suspend(step);
     }
@@ -62,14 +63,16 @@ fn is_held_by_a_worker(mutex: &Mutex<()>) -> bool {
 }
 
 /// Lets others run while a suspended worker of this thread holds the lock.
-pub(crate) fn wait_for(mutex: &Mutex<()>) {
+#[doc(hidden)]
+pub fn wait_for(mutex: &Mutex<()>) {
     while is_held_by_a_worker(mutex) {
         pause(Step::Blocked);
     }
 }
 
 /// Takes a lock of the LSM store that a suspended worker of this thread may hold for its ingest.
-pub(crate) fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
+#[doc(hidden)]
+pub fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
     if is_held_by_a_worker(mutex) {
         mark("workers: one waited for the ingest of another");
     }

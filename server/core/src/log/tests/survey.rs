@@ -1,9 +1,8 @@
 //! A survey only reads, and finds a log that has less than its node has promised.
 
-use raftkv_protocol::{ClusterVersion, NodeId, NodeName};
+use raftkv_protocol::{ClusterVersion, NodeId};
 
 use super::model::*;
-use crate::data_directory::identity;
 use crate::disk::{Disk, DiskFile, SimulatedDisk};
 use crate::identity_file;
 use crate::log::{Log, LogError, ReadableLog, SurveyedLog, is_segment, owns};
@@ -12,9 +11,18 @@ fn survey(disk: &SimulatedDisk) -> Result<Option<SurveyedLog<SimulatedDisk>>, Lo
     Log::survey(disk.clone(), config(), NODE)
 }
 
+fn write_identity(disk: &SimulatedDisk, node: NodeId) {
+    let fields = identity_file::Fields {
+        version: ClusterVersion::V1.0.into(),
+        name_bytes: 2,
+        identity: node.0,
+    };
+    identity_file::FILE.replace(disk, &fields, "n1").unwrap();
+}
+
 fn disk_with_identity(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
-    identity::replace(&disk, &NodeName::from("n1"), NODE).unwrap();
+    write_identity(&disk, NODE);
     disk
 }
 
@@ -106,8 +114,11 @@ fn r98_an_identity_remembers_that_it_has_had_a_log() {
     }
     assert_eq!(disk.list().unwrap(), ["identity"]);
     assert!(matches!(survey(&disk), Err(LogError::Lost { file: "identity" })));
-    assert_eq!(identity::load(&disk).unwrap(), Some((NODE, NodeName::from("n1"))));
-    identity::replace(&disk, &NodeName::from("n1"), NodeId(7)).unwrap();
+    let (fields, name) = identity_file::read(&disk, ClusterVersion::HIGHEST)
+        .unwrap()
+        .unwrap();
+    assert_eq!((fields.identity, name.as_str()), (NODE.0, "n1"));
+    write_identity(&disk, NodeId(7));
     assert!(Log::survey(disk, config(), NodeId(7)).unwrap().is_none());
 }
 
@@ -124,7 +135,7 @@ fn a_log_after_a_kept_state_appears_whole_or_not_at_all() {
         };
         assert_eq!((recovered.base, recovered.last), (id(3, 40), id(3, 40)));
         assert_eq!(recovered.hard_state, hard_state(3, 40));
-        assert!(identity::load_up_to(&disk, ClusterVersion::V1).is_err());
+        assert!(identity_file::read(&disk, ClusterVersion::V1).is_err());
         if created.is_ok() {
             break;
         }

@@ -34,18 +34,11 @@ pub fn set_remains(loss: &mut DataLoss, remains: RemainingFiles) {
 /// Damage in the log, up to this entry.
 #[must_use]
 pub fn log_damage(cause: &str, through: Index) -> LogDamage {
-    let cause = cause.to_owned();
-    LogDamage { cause, through }
+    LogDamage::new(cause.to_owned(), through)
 }
 
 /// A repair of history that needs no flush.
 #[must_use]
 pub fn history_repair(cause: &str, oldest_kept: Revision, is_done: bool) -> HistoryRepair {
-    HistoryRepair {
-        cause: cause.to_owned(),
-        oldest_kept,
-        is_done,
-        needs_flush: false,
-        has_value: false,
-    }
+    HistoryRepair::without_flush(cause.to_owned(), oldest_kept, is_done)
 }

@@ -28,7 +28,8 @@ use crate::store::{Store, StoreNumber};
 #[deprecated(note = "it lacks most messages between nodes; embed `raftkv_server::Server` instead")]
 #[derive(Debug)]
 pub struct Node {
-    pub(crate) replica: Replica,
+    #[doc(hidden)]
+    pub replica: Replica,
     /// The time of the last call that had one, for those that have none.
     now: Time,
     /// The options of the requests in this batch.

@@ -41,7 +41,7 @@ fn history_lost(cause: &str, oldest_kept: Revision) -> String {
     format!("{cause}; this node gives up its history before revision {oldest_kept}")
 }
 
-fn log_lost(LogDamage { cause, through }: &LogDamage) -> String {
+fn log_lost(LogDamage { cause, through, .. }: &LogDamage) -> String {
     format!("{cause}; this node cuts its log through entry {through}, and loses no data")
 }
 

@@ -259,7 +259,8 @@ impl Restored {
 
 impl RestoredLog {
     /// The metadata of a log that is not open yet, without its times.
-    pub(crate) fn of_surveyed<D: Disk>(log: &SurveyedLog<D>) -> RestoredLog {
+    #[doc(hidden)]
+    pub fn of_surveyed<D: Disk>(log: &SurveyedLog<D>) -> RestoredLog {
         RestoredLog {
             hard_state: log.hard_state(),
             base: log.base(),

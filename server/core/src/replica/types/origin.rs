@@ -16,6 +16,16 @@ pub struct Origin {
 }
 
 impl Origin {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(cluster: ClusterId, last: Index, backup: Option<u64>) -> Origin {
+        Origin {
+            cluster,
+            last,
+            backup,
+        }
+    }
+
     /// Equal for directories with equal data.
     pub(crate) fn id(self) -> u64 {
         self.backup.unwrap_or(self.cluster.0)

@@ -17,12 +17,14 @@ const KEPT_WHILE_IDLE: u64 = 48;
 
 impl Store {
     /// Sets whether large values lower the budget of the memtables.
-    pub(crate) fn set_flexible_budget(&mut self, is_flexible: bool) {
+    #[doc(hidden)]
+    pub fn set_flexible_budget(&mut self, is_flexible: bool) {
         self.has_flexible_budget = is_flexible;
     }
 
     /// Limits the memtables that are not flushed yet, because their rows will need disk space.
-    pub(crate) fn set_disk_budget(&mut self, bytes: u64) {
+    #[doc(hidden)]
+    pub fn set_disk_budget(&mut self, bytes: u64) {
         self.disk_budget_bytes = bytes;
     }
 
@@ -53,7 +55,8 @@ impl Store {
     }
 
     /// Like [`Store::release`], with the budget of an idle store.
-    pub(crate) fn release_while_idle(&mut self) -> Vec<Arc<ImmutableMemtable>> {
+    #[doc(hidden)]
+    pub fn release_while_idle(&mut self) -> Vec<Arc<ImmutableMemtable>> {
         self.release_above(self.config.memtables_bytes / KEPT_WHILE_IDLE)
     }
 
@@ -70,12 +73,14 @@ impl Store {
     }
 
     /// Returns whether the active memtable is larger than an idle store keeps it.
-    pub(crate) fn is_worth_an_idle_flush(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_worth_an_idle_flush(&self) -> bool {
         self.memtables_bytes().1 > self.config.memtables_bytes / KEPT_WHILE_IDLE
     }
 
     /// Empties the cache if it is larger than an idle store keeps it.
-    pub(crate) fn shrink_cache(&mut self) {
+    #[doc(hidden)]
+    pub fn shrink_cache(&mut self) {
         if self.cache.size_bytes() > self.config.cache_bytes / KEPT_WHILE_IDLE {
             self.cache = Cache::with_capacity(self.config.cache_bytes);
         }

@@ -315,7 +315,8 @@ impl Store {
     }
 
     /// Name of the client that has sent the next entry, if the log has it.
-    pub(crate) fn author_of(&self, entry: &Entry) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn author_of(&self, entry: &Entry) -> Option<&str> {
         self.authors.as_ref()?.of(entry.id)
     }
 
@@ -419,7 +420,8 @@ impl Store {
     }
 
     /// A counter of the bytes of large events, which wraps.
-    pub(crate) fn event_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn event_bytes(&self) -> usize {
         self.events.large_bytes()
     }
 

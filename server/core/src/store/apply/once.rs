@@ -102,7 +102,8 @@ impl Store {
     }
 
     /// Approximate disk space of the receipts, and of the results of sessions, in bytes.
-    pub(crate) fn answer_bytes(&self) -> [u64; 2] {
+    #[doc(hidden)]
+    pub fn answer_bytes(&self) -> [u64; 2] {
         [
             self.tables.batches.disk_bytes(),
             self.tables.sessions.kept_bytes(),
@@ -148,7 +149,8 @@ impl Store {
     }
 
     /// The stored idempotency keys at this log time.
-    pub(crate) fn idempotency_keys(&self, log_time_us: u64) -> IdempotencyKeys {
+    #[doc(hidden)]
+    pub fn idempotency_keys(&self, log_time_us: u64) -> IdempotencyKeys {
         let (once, batches) = (&self.tables.once, &self.tables.batches);
         let displaced_until_us = once.displaced_until_us().max(batches.displaced_until_us());
         let lost_us = displaced_until_us.saturating_sub(log_time_us.max(self.log_time_us));

@@ -255,15 +255,16 @@ pub fn ranges_of(command: &[u8]) -> Vec<KeyRange> {
 
 /// The stored data that a command can write again, in any branch.
 #[derive(Debug)]
-pub(crate) struct Rewritten {
+#[doc(hidden)]
+pub struct Rewritten {
     /// The ranges that it deletes, ascending and disjoint.
-    pub(crate) deleted: Vec<KeyRange>,
+    pub deleted: Vec<KeyRange>,
     /// The keys that it updates without a value of its own.
-    pub(crate) kept: Vec<KeyRange>,
+    pub kept: Vec<KeyRange>,
 }
 
 impl Rewritten {
-    pub(crate) fn by(command: &[u8]) -> Rewritten {
+    pub fn by(command: &[u8]) -> Rewritten {
         fn add(txn: &Txn<'_>, deleted: &mut Vec<KeySpan>, kept: &mut Vec<KeyRange>) {
             for op in txn.then.iter().chain(&txn.otherwise) {
                 match *op {

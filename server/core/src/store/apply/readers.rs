@@ -65,7 +65,8 @@ impl Store {
     }
 
     /// Prepares the page from `after` up to the present.
-    pub(crate) fn archive_wanted(
+    #[doc(hidden)]
+    pub fn archive_wanted(
         &self,
         (source, after): (Source, ChangeCursor),
         (known, with_callers): (Option<Digests>, bool),
@@ -86,7 +87,8 @@ impl Store {
     }
 
     /// The next leases of an archive.
-    pub(crate) fn archived_leases(&self, after: LeaseId) -> LeasePage {
+    #[doc(hidden)]
+    pub fn archived_leases(&self, after: LeaseId) -> LeasePage {
         page_of(&self.tables.leases.copy(), std::ops::Bound::Excluded(after))
     }
 
@@ -135,7 +137,8 @@ impl Store {
 
     /// The leases that a renewal names; `None` for one that does not exist. Returns `None` if the command is no plain
     /// renewal, or would be refused.
-    pub(crate) fn renewed_by(&self, payload: &[u8]) -> Option<Vec<(LeaseId, Option<LeaseTimes>)>> {
+    #[doc(hidden)]
+    pub fn renewed_by(&self, payload: &[u8]) -> Option<Vec<(LeaseId, Option<LeaseTimes>)>> {
         let (command, leases) = (decode_command(payload).ok()?, &self.tables.leases);
         let Command::RenewLeases { ids } = &command else {
             return None;
@@ -149,12 +152,14 @@ impl Store {
     }
 
     /// Number and total length of the keys of a lease; `None`: of all leases.
-    pub(crate) fn leased_keys(&self, id: Option<LeaseId>) -> (u64, u64) {
+    #[doc(hidden)]
+    pub fn leased_keys(&self, id: Option<LeaseId>) -> (u64, u64) {
         self.tables.leases.size_of(id)
     }
 
     /// All leases that can have a promise.
-    pub(crate) fn lease_times(&self) -> impl Iterator<Item = (LeaseId, LeaseTimes)> {
+    #[doc(hidden)]
+    pub fn lease_times(&self) -> impl Iterator<Item = (LeaseId, LeaseTimes)> {
         let all = self
             .tables
             .leases
@@ -182,11 +187,13 @@ impl Store {
     }
 
     /// Returns whether a new lease is charged to the client that grants it, whatever its id is.
-    pub(crate) fn charges_callers(&self) -> bool {
+    #[doc(hidden)]
+    pub fn charges_callers(&self) -> bool {
         self.rules.charges_callers
     }
 
-    pub(crate) fn holdings(&self, question: &HoldingsQuestion) -> Holdings {
+    #[doc(hidden)]
+    pub fn holdings(&self, question: &HoldingsQuestion) -> Holdings {
         self.tables.holdings(question)
     }
 
@@ -219,7 +226,8 @@ impl Store {
     }
 
     /// Explains why clients cannot write; `None` if they can.
-    pub(crate) fn hold_explanation(&self) -> Option<&'static str> {
+    #[doc(hidden)]
+    pub fn hold_explanation(&self) -> Option<&'static str> {
         self.tables.hold.hold_explanation()
     }
 }

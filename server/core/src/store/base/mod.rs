@@ -49,7 +49,8 @@ use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
-pub(crate) use lsm::ReadableBase;
+#[doc(hidden)]
+pub use lsm::ReadableBase;
 pub use lsm::{
     BaseConfig, Collection, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction, damaged_table,
 };

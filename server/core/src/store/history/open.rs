@@ -45,7 +45,8 @@ impl<D: Disk> History<D> {
     }
 
     /// The history of a store that is not open. It changes no file.
-    pub(crate) fn view_unopened(
+    #[doc(hidden)]
+    pub fn view_unopened(
         disk: &D,
         store: StoreNumber,
         flushed: &FlushMetadata,

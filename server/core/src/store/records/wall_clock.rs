@@ -35,7 +35,8 @@ pub struct WallTime {
 
 impl WallTime {
     /// The entry that records this time.
-    pub(crate) fn proposal(self, version: ClusterVersion) -> Proposal {
+    #[doc(hidden)]
+    pub fn proposal(self, version: ClusterVersion) -> Proposal {
         let has_command = Rules::of(version).has_wall_time_command;
         let (stamp, command) = match has_command || mutant("new_command_at_version_1") {
             true => (
@@ -127,7 +128,8 @@ impl WallClock {
     }
 
     /// Returns whether there is a record with exactly this log time.
-    pub(crate) fn has_record_at(&self, log_time_us: u64) -> bool {
+    #[doc(hidden)]
+    pub fn has_record_at(&self, log_time_us: u64) -> bool {
         let found = self
             .0
             .binary_search_by_key(&log_time_us, |record| record.log_time_us);
@@ -136,7 +138,8 @@ impl WallClock {
 
     /// Returns whether a later state comes from another log (R109): its last record before `log_time_us`, the log time
     /// of this state, is another one. Either state may have dropped its older records.
-    pub(crate) fn contradicts(&self, later: &[WallTime], log_time_us: u64) -> bool {
+    #[doc(hidden)]
+    pub fn contradicts(&self, later: &[WallTime], log_time_us: u64) -> bool {
         let is_passed = |record: &&WallTime| record.log_time_us < log_time_us;
         let both = self.0.iter().rfind(is_passed).zip(later.iter().rfind(is_passed));
         both.is_some_and(|(own, theirs)| own != theirs)

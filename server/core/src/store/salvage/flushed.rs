@@ -28,7 +28,8 @@ const ANSWER_BYTES: usize = if cfg!(test) { 200 } else { 1 << 20 };
 type Rows<'r> = Box<dyn Iterator<Item = Result<ReadableRow, StoreError>> + 'r>;
 
 /// An LSM store whose rows can be unknown in places.
-pub(crate) enum Readable<'b, V> {
+#[doc(hidden)]
+pub enum Readable<'b, V> {
     /// It fails where a table is damaged.
     Open(&'b V),
     Unopened(&'b ReadableBase),
@@ -77,13 +78,14 @@ impl<V: BaseView> Readable<'_, V> {
 }
 
 /// A flushed state.
-pub(crate) struct Flushed<'b, V, F> {
-    pub(crate) base: Readable<'b, V>,
+#[doc(hidden)]
+pub struct Flushed<'b, V, F> {
+    pub base: Readable<'b, V>,
     /// `None`: it cannot be read.
-    pub(crate) history: Option<HistoryView<F>>,
-    pub(crate) metadata: &'b FlushMetadata,
+    pub history: Option<HistoryView<F>>,
+    pub metadata: &'b FlushMetadata,
     /// Empty if they were not stored.
-    pub(crate) digests: Vec<Option<u128>>,
+    pub digests: Vec<Option<u128>>,
 }
 
 /// A key that the store has, or that has changed since some revision.
@@ -105,7 +107,7 @@ impl<V: BaseView, F: DiskFile> Flushed<'_, V, F> {
     }
 
     /// The first intact rows in the wanted ranges.
-    pub(crate) fn read(&self, wanted: &WantedRows) -> Result<FoundRows, StoreError> {
+    pub fn read(&self, wanted: &WantedRows) -> Result<FoundRows, StoreError> {
         let revision = self.metadata.revision.min(wanted.revision);
         let found = self.read_with(wanted, self.knows_changes_after(revision));
         // Unchanged records need no history.

@@ -31,7 +31,8 @@ const NAMED: usize = 10;
 
 /// The unknown parts of a flushed state, and the rows that were found for them.
 #[derive(Debug, Default)]
-pub(crate) struct Lacks {
+#[doc(hidden)]
+pub struct Lacks {
     /// The ranges in which replicated rows can be unknown.
     holes: Vec<KeySpan>,
     /// The rows of records whose values are lost, and not found yet.
@@ -47,7 +48,7 @@ pub(crate) struct Lacks {
 impl Lacks {
     /// Finds the holes of a state, and the lost values among `suspects`, or without them among all. Takes those that its
     /// own history has.
-    pub(crate) fn of<V: BaseView, F: DiskFile>(
+    pub fn of<V: BaseView, F: DiskFile>(
         own: &Flushed<'_, V, F>,
         suspects: Option<&BTreeSet<Bytes>>,
     ) -> Result<Lacks, StoreError> {
@@ -131,7 +132,7 @@ impl Lacks {
     }
 
     /// Fails if the damage is larger than the memory for it.
-    pub(crate) fn check_size(&self) -> Result<(), String> {
+    pub fn check_size(&self) -> Result<(), String> {
         match self.is_too_much {
             true => Err(format!("it lacks more than {} MiB", MOST_BYTES >> 20)),
             false => Ok(()),
@@ -139,17 +140,17 @@ impl Lacks {
     }
 
     /// Number of the unknown ranges and values.
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.holes.len() + self.lost.len() + usize::from(self.is_too_much)
     }
 
     /// Returns whether no value was lost.
-    pub(crate) fn has_lost_no_value(&self) -> bool {
+    pub fn has_lost_no_value(&self) -> bool {
         self.lost.is_empty() && self.cured.is_empty()
     }
 
     /// The first unknown keys and ranges, for an operator.
-    pub(crate) fn names(&self) -> String {
+    pub fn names(&self) -> String {
         let quoted = |key: &[u8]| format!("\"{}\"", key.escape_ascii());
         let keys = self.lost.keys().map(|key| format!("key {}", quoted(&key[1..])));
         let ranges =
@@ -168,7 +169,7 @@ impl Lacks {
     }
 
     /// The request for the first unknown rows from the key `from` on; `None` if there are none.
-    pub(crate) fn wanted<V: BaseView, F: DiskFile>(
+    pub fn wanted<V: BaseView, F: DiskFile>(
         &self,
         own: &Flushed<'_, V, F>,
         from: &Bytes,
@@ -190,7 +191,7 @@ impl Lacks {
     }
 
     /// Takes the rows of another node of the same cluster, as far as they are those of this state.
-    pub(crate) fn take<V: BaseView, F: DiskFile>(&mut self, own: &Flushed<'_, V, F>, found: &FoundRows) {
+    pub fn take<V: BaseView, F: DiskFile>(&mut self, own: &Flushed<'_, V, F>, found: &FoundRows) {
         for (key, row) in &found.rows {
             let theirs = row.clone().and_then(|row| record_of_row(row).ok()?.into_inline());
             if let Some((ours, theirs)) = self.lost.get(key).zip(theirs)
@@ -261,7 +262,7 @@ impl Lacks {
     }
 
     /// Replaces the damaged values of an open store by those that were found, and reads them back.
-    pub(crate) fn patch(self, base: &impl Base) -> Result<(), StoreError> {
+    pub fn patch(self, base: &impl Base) -> Result<(), StoreError> {
         let _alone = base.lock_for_update();
         let (view, mut values) = (base.view()?, BTreeMap::new());
         for (key, record) in &self.cured {
@@ -292,7 +293,7 @@ impl Lacks {
     }
 
     /// Lets a damaged store show the rows that were found.
-    pub(crate) fn apply_to(self, base: &mut ReadableBase) {
+    pub fn apply_to(self, base: &mut ReadableBase) {
         let mut left = self.holes;
         // The hints tell when unknown keys expire.
         if left.iter().any(|hole| is_record(&hole.from)) {
@@ -308,7 +309,8 @@ fn lost_value() -> StoreError {
 }
 
 /// Fills an empty store with the exact state of one that lacks nothing any more. It has no history.
-pub(crate) fn rebuild(
+#[doc(hidden)]
+pub fn rebuild(
     old: &ReadableBase,
     metadata: &FlushMetadata,
     mut builder: Builder<impl Base, impl Disk>,

@@ -39,8 +39,10 @@ use super::values::loaded;
 use crate::disk::Disk;
 use copy::value_of;
 use doubts::{Doubts, Known, Users, inner};
-pub(crate) use flushed::{Flushed, Readable};
-pub(crate) use lacks::{Lacks, rebuild};
+#[doc(hidden)]
+pub use flushed::{Flushed, Readable};
+#[doc(hidden)]
+pub use lacks::{Lacks, rebuild};
 
 /// Something that a salvage could not save.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,17 +77,20 @@ pub enum Loss {
 }
 
 /// Receives the losses.
-pub(crate) type Report<'a> = &'a mut dyn FnMut(Loss) -> Result<(), StoreError>;
+#[doc(hidden)]
+pub type Report<'a> = &'a mut dyn FnMut(Loss) -> Result<(), StoreError>;
 
 /// The flush metadata of a damaged store: `None` if it is unknown, `Some(None)` if there was no flush.
-pub(crate) fn certain_metadata(old: &ReadableBase) -> Result<Option<Option<FlushMetadata>>, StoreError> {
+#[doc(hidden)]
+pub fn certain_metadata(old: &ReadableBase) -> Result<Option<Option<FlushMetadata>>, StoreError> {
     let row = old.row(flush_metadata::ROW_KEY)?;
     let metadata = row.value.map(|row| FlushMetadata::decode(&row).map_err(damaged));
     Ok(row.is_certain.then_some(metadata.transpose()?))
 }
 
 /// Reads all rows and all current values.
-pub(crate) fn verify(view: &impl BaseView) -> Result<(), StoreError> {
+#[doc(hidden)]
+pub fn verify(view: &impl BaseView) -> Result<(), StoreError> {
     for row in view.range(&[RECORDS], Some(RECORDS_END)) {
         let (key, row) = row?;
         loaded(view, &rows::key_of_row(&key), record_of_row(row)?)?;
@@ -95,7 +100,8 @@ pub(crate) fn verify(view: &impl BaseView) -> Result<(), StoreError> {
 
 /// The treatment of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+#[doc(hidden)]
+pub enum Verdict {
     /// It has its true effects, unless the store refuses it.
     Decided,
     /// It is applied, but only for the doubtful values of its keys.
@@ -105,7 +111,8 @@ pub(crate) enum Verdict {
 }
 
 /// A new state that is made of a damaged one.
-pub(crate) struct Salvage<'a, B: Base, D> {
+#[doc(hidden)]
+pub struct Salvage<'a, B: Base, D> {
     old: &'a ReadableBase,
     builder: Builder<B, D>,
     /// The new LSM store right after the copy.
@@ -116,7 +123,7 @@ pub(crate) struct Salvage<'a, B: Base, D> {
 impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
     /// Copies the certain rows to an empty store. Returns the highest revision of a record too. Unless
     /// `is_placed`, the rows may already include any of the entries that follow.
-    pub(crate) fn begin(
+    pub fn begin(
         old: &'a ReadableBase,
         mut builder: Builder<B, D>,
         is_placed: bool,
@@ -139,7 +146,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
     }
 
     /// Notes that the entries of this many batches are missing before the next one.
-    pub(crate) fn skip(&mut self, store: &Store, batches: u64) {
+    pub fn skip(&mut self, store: &Store, batches: u64) {
         // Authentication can only be enabled after the answer to the creation of `root`, so not in the same batch.
         let stays_disabled =
             batches == 1 && self.doubts.users == Users::All && store.auth().user(ROOT).is_none();
@@ -151,7 +158,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
     }
 
     /// Judges the next entry.
-    pub(crate) fn judge(&mut self, store: &Store, entry: &Entry) -> Verdict {
+    pub fn judge(&mut self, store: &Store, entry: &Entry) -> Verdict {
         let Some(command) = command_of(entry) else {
             return Verdict::Decided;
         };
@@ -176,7 +183,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
     }
 
     /// The entry that is applied for one with this verdict.
-    pub(crate) fn replacement(&self, entry: &Entry, verdict: Verdict) -> Entry {
+    pub fn replacement(&self, entry: &Entry, verdict: Verdict) -> Entry {
         let (kind, payload) = match verdict {
             Verdict::Skipped => (EntryKind::Noop, Bytes::new()),
             // The store would refuse a lost user, and the doubtful values would lack its writes.
@@ -193,14 +200,14 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
     }
 
     /// Returns whether an unknown key may expire before this entry.
-    pub(crate) fn may_expire_before(&self, entry: &Entry) -> bool {
+    pub fn may_expire_before(&self, entry: &Entry) -> bool {
         self.doubts
             .expiry_us
             .is_some_and(|at_us| at_us <= entry.stamp.log_time_us)
     }
 
     /// Notes that the revisions after the present one are unknown. Returns false if they were before.
-    pub(crate) fn lose_revisions(&mut self, store: &Store) -> bool {
+    pub fn lose_revisions(&mut self, store: &Store) -> bool {
         let is_first = self.doubts.exact_through.is_none();
         self.doubts.exact_through.get_or_insert(store.revision());
         is_first
@@ -208,7 +215,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
 
     /// Takes the outcome of a decided entry, which was applied at revision `before`. Returns false if its effects
     /// are unknown after all.
-    pub(crate) fn applied(
+    pub fn applied(
         &mut self,
         store: &Store,
         entry: &Entry,
@@ -252,12 +259,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
 
     /// Removes everything unknown from the LSM store, to which `store` is flushed, and reports it. `key` signs
     /// logins if the users are unknown.
-    pub(crate) fn finish(
-        mut self,
-        store: &Store,
-        key: SigningKey,
-        report: Report<'_>,
-    ) -> Result<(), StoreError> {
+    pub fn finish(mut self, store: &Store, key: SigningKey, report: Report<'_>) -> Result<(), StoreError> {
         let view = self.builder.base.view()?;
         let users = match self.doubts.users {
             Users::All => None,

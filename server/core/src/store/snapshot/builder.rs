@@ -70,7 +70,8 @@ const HINTS: usize = 0;
 pub(super) const ROWS: usize = 1;
 
 /// A store that is being filled.
-pub(crate) struct Builder<B, D> {
+#[doc(hidden)]
+pub struct Builder<B, D> {
     pub(in crate::store) base: B,
     pub(super) disk: D,
     pub(super) store: StoreNumber,
@@ -81,7 +82,7 @@ pub(crate) struct Builder<B, D> {
 
 impl<B: Base, D: Disk> Builder<B, D> {
     /// Begins to fill `base`, the LSM store of `store`.
-    pub(crate) fn new(base: B, disk: D, store: StoreNumber) -> Builder<B, D> {
+    pub fn new(base: B, disk: D, store: StoreNumber) -> Builder<B, D> {
         Builder {
             base,
             disk,
@@ -181,7 +182,7 @@ impl<B: Base, D: Disk> Builder<B, D> {
     }
 
     /// Makes each write fail like on a full disk if it would leave less than `bytes` free.
-    pub(crate) fn leaving_free(self, bytes: u64) -> Builder<B, D> {
+    pub fn leaving_free(self, bytes: u64) -> Builder<B, D> {
         let floor_bytes = Some(bytes);
         Builder { floor_bytes, ..self }
     }
@@ -213,7 +214,8 @@ fn hints_of<V>(key: &[u8], record: &Stored<V>) -> impl Iterator<Item = Bytes> {
 }
 
 /// The flush metadata of a store that has applied only a bootstrap entry with this encoded membership.
-pub(crate) fn first_metadata(payload: Bytes) -> FlushMetadata {
+#[doc(hidden)]
+pub fn first_metadata(payload: Bytes) -> FlushMetadata {
     let id = EntryId {
         term: Term(1),
         index: Index::FIRST,

@@ -35,7 +35,8 @@ pub(crate) fn digests_in(view: &impl BaseView) -> Vec<Option<u128>> {
 }
 
 /// The rows of each replicated table, ascending. Stored digests have this order.
-pub(crate) fn tables() -> impl Iterator<Item = KeySpan> {
+#[doc(hidden)]
+pub fn tables() -> impl Iterator<Item = KeySpan> {
     let bounds: [(&'static [u8], &'static [u8]); 6] = [
         (&[LEASES], &[ATTACHED]),
         (&[SESSIONS], COMPACTIONS_ROW),

@@ -37,7 +37,8 @@ mod backup;
 mod builder;
 mod contents;
 mod difference;
-pub(crate) mod digests;
+#[doc(hidden)]
+pub mod digests;
 mod for_client;
 mod intake;
 mod metadata_copy;
@@ -48,7 +49,8 @@ mod size;
 mod source;
 mod state_file;
 #[cfg(test)]
-pub(crate) mod tests;
+#[doc(hidden)]
+pub mod tests;
 #[cfg(any(test, feature = "simulation"))]
 mod twin;
 
@@ -57,16 +59,20 @@ use raftkv_protocol::backup_file as part;
 pub use super::tables::auth::login_key::replace_login_key;
 pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
 pub use builder::BATCH_BYTES;
-pub(crate) use builder::{Builder, first_metadata};
+#[doc(hidden)]
+pub use builder::{Builder, first_metadata};
 pub use contents::Contents;
-pub(crate) use for_client::part_for_client;
+#[doc(hidden)]
+pub use for_client::part_for_client;
 pub use intake::{Intake, NO_ROOM, Stores};
-pub(crate) use metadata_copy::{copy_flush, current_copy, digests_of};
+#[doc(hidden)]
+pub use metadata_copy::{copy_flush, current_copy, digests_of};
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
 pub use receiver::{Received, Receiver, Taken, remove_history_of};
 pub use room::Shortage;
-pub(crate) use size::announced_bytes;
+#[doc(hidden)]
+pub use size::announced_bytes;
 pub use source::Source;
 pub use state_file::load_state;
 #[cfg(any(test, feature = "simulation"))]

@@ -28,10 +28,13 @@ pub(super) fn lacking() -> StoreError {
 /// Explanation for the operator of a node whose disk has no room for a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    pub(crate) free_bytes: u64,
-    pub(crate) reserve_bytes: u64,
+    #[doc(hidden)]
+    pub free_bytes: u64,
+    #[doc(hidden)]
+    pub reserve_bytes: u64,
     /// Size of the snapshot, if its sender has announced it.
-    pub(crate) size_bytes: Option<u64>,
+    #[doc(hidden)]
+    pub size_bytes: Option<u64>,
 }
 
 impl fmt::Display for Shortage {

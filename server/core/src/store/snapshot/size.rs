@@ -29,7 +29,8 @@ pub(super) fn announcing(part: &[u8], size_bytes: u64) -> Bytes {
 }
 
 /// Size of the snapshot on the disk of its sender; `None` if this part does not announce it, or is damaged.
-pub(crate) fn announced_bytes(part: &Bytes) -> Option<u64> {
+#[doc(hidden)]
+pub fn announced_bytes(part: &Bytes) -> Option<u64> {
     let (_, rest) = postcard::take_from_bytes::<Head>(split(part)?.0).ok()?;
     let size = rest.first_chunk()?;
     decode(part.clone()).map(|_| u64::from_le_bytes(*size))

@@ -224,7 +224,8 @@ impl AuthState {
     }
 
     /// Returns whether an archiver has reported, and no administrator has ended the archive since.
-    pub(crate) fn expects_archive(&self) -> bool {
+    #[doc(hidden)]
+    pub fn expects_archive(&self) -> bool {
         self.expects_archive
     }
 

@@ -44,9 +44,10 @@ pub(in crate::store) struct StoredLease {
 
 /// The time to live of a lease, and the log time from which it counts.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LeaseTimes {
-    pub(crate) ttl_ms: u64,
-    pub(crate) renewed_us: u64,
+#[doc(hidden)]
+pub struct LeaseTimes {
+    pub ttl_ms: u64,
+    pub renewed_us: u64,
 }
 
 impl StoredLease {

@@ -21,8 +21,8 @@ use crate::store::{
 };
 
 /// Applies commands one after the other, at log times in milliseconds.
-pub(in crate::store) struct Applier<B: Base = TwinBase> {
-    pub(in crate::store) store: Store,
+pub(crate) struct Applier<B: Base = TwinBase> {
+    pub(crate) store: Store,
     config: StoreConfig,
     next: Index,
     base: B,
@@ -35,19 +35,19 @@ pub(in crate::store) struct Applier<B: Base = TwinBase> {
 
 impl Applier {
     /// Creates a store that keeps everything in memory.
-    pub(in crate::store) fn new() -> Applier {
+    pub(crate) fn new() -> Applier {
         Applier::with_memtables(1 << 30)
     }
 
     /// Creates a store that drops flushed memtables above this memory use.
-    pub(in crate::store) fn with_memtables(memtables_bytes: u64) -> Applier {
+    pub(crate) fn with_memtables(memtables_bytes: u64) -> Applier {
         Applier::over(TwinBase::new(), memtables_bytes)
     }
 }
 
 impl<B: Base> Applier<B> {
     /// Like [`Applier::with_memtables`], with another empty LSM store.
-    pub(in crate::store) fn over(base: B, memtables_bytes: u64) -> Applier<B> {
+    pub(crate) fn over(base: B, memtables_bytes: u64) -> Applier<B> {
         let config = StoreConfig {
             memtables_bytes,
             cache_bytes: memtables_bytes.min(1 << 20),
@@ -65,7 +65,7 @@ impl<B: Base> Applier<B> {
         }
     }
 
-    pub(in crate::store) fn entry(&mut self, kind: EntryKind, log_time_ms: u64, payload: Bytes) -> Entry {
+    pub(crate) fn entry(&mut self, kind: EntryKind, log_time_ms: u64, payload: Bytes) -> Entry {
         let index = self.next;
         self.next = index.next();
         Entry {
@@ -81,12 +81,12 @@ impl<B: Base> Applier<B> {
     }
 
     /// Executes a command that must succeed.
-    pub(in crate::store) fn apply(&mut self, log_time_ms: u64, command: &Command<'_>) -> Option<Answer> {
+    pub(crate) fn apply(&mut self, log_time_ms: u64, command: &Command<'_>) -> Option<Answer> {
         let outcome = self.execute(log_time_ms, command);
         outcome.map(|outcome| outcome.expect("not refused"))
     }
 
-    pub(in crate::store) fn execute(&mut self, log_time_ms: u64, command: &Command<'_>) -> Option<Outcome> {
+    pub(crate) fn execute(&mut self, log_time_ms: u64, command: &Command<'_>) -> Option<Outcome> {
         let encoded = match command {
             Command::Tick => CheckedCommand::tick(),
             Command::KeepHistoryFrom { oldest } => CheckedCommand::keep_history_from(*oldest),
@@ -100,11 +100,7 @@ impl<B: Base> Applier<B> {
         self.apply_checked(log_time_ms, &encoded)
     }
 
-    pub(in crate::store) fn apply_checked(
-        &mut self,
-        log_time_ms: u64,
-        command: &CheckedCommand,
-    ) -> Option<Outcome> {
+    pub(crate) fn apply_checked(&mut self, log_time_ms: u64, command: &CheckedCommand) -> Option<Outcome> {
         let mut entry = self.entry(EntryKind::Command, log_time_ms, command.encoded().clone());
         if let Some(once) = command.once() {
             entry.stamp.session = once.session.0;
@@ -117,7 +113,7 @@ impl<B: Base> Applier<B> {
 
     /// Applies the first waiting entry. Repeats lookups until all its records are available; each lookup also
     /// preloads records for the later entries.
-    pub(in crate::store) fn apply_first(&mut self, waiting: &[Entry]) -> Option<Outcome> {
+    pub(crate) fn apply_first(&mut self, waiting: &[Entry]) -> Option<Outcome> {
         let entry = &waiting[0];
         self.store.prefetch(waiting.iter());
         for _ in 0..100 {
@@ -146,12 +142,7 @@ impl<B: Base> Applier<B> {
         panic!("{entry:?} waits for ever")
     }
 
-    pub(in crate::store) fn put(
-        &mut self,
-        log_time_ms: u64,
-        key: &str,
-        ttl_ms: Option<u64>,
-    ) -> Option<Answer> {
+    pub(crate) fn put(&mut self, log_time_ms: u64, key: &str, ttl_ms: Option<u64>) -> Option<Answer> {
         self.apply(
             log_time_ms,
             &put(key.as_bytes(), b"value", Condition::Always, ttl_ms),
@@ -159,18 +150,18 @@ impl<B: Base> Applier<B> {
     }
 
     /// Applies an entry that raises the cluster version to the highest one.
-    pub(in crate::store) fn raise_version(&mut self) {
+    pub(crate) fn raise_version(&mut self) {
         self.raise_to(ClusterVersion::HIGHEST);
     }
 
-    pub(in crate::store) fn raise_to(&mut self, version: ClusterVersion) {
+    pub(crate) fn raise_to(&mut self, version: ClusterVersion) {
         let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(version);
         let entry = self.entry(EntryKind::Configuration, 0, payload);
         self.log.push(entry.clone());
         self.apply_first(&[entry]);
     }
 
-    pub(in crate::store) fn freeze(&mut self) {
+    pub(crate) fn freeze(&mut self) {
         if self.store.applied().is_some() && !self.log.is_empty() {
             let latest = self
                 .log
@@ -185,12 +176,12 @@ impl<B: Base> Applier<B> {
         }
     }
 
-    pub(in crate::store) fn flush_memtable(&mut self) {
+    pub(crate) fn flush_memtable(&mut self) {
         self.flush_with_images(None);
     }
 
     /// Flushes the oldest immutable memtable, with this much space for before-images.
-    pub(in crate::store) fn flush_with_images(&mut self, most_image_bytes: Option<u64>) {
+    pub(crate) fn flush_with_images(&mut self, most_image_bytes: Option<u64>) {
         let Some(immutable) = self.immutable.pop_front() else {
             return;
         };
@@ -204,7 +195,7 @@ impl<B: Base> Applier<B> {
         self.store.release();
     }
 
-    pub(in crate::store) fn look_up(&mut self, key: &[u8]) {
+    pub(crate) fn look_up(&mut self, key: &[u8]) {
         if self.store.look(key) == Looked::Unknown {
             let asked = [Bytes::copy_from_slice(key)];
             let found = BaseRecords::read(&self.base.view().unwrap(), &asked, None).unwrap();
@@ -215,7 +206,7 @@ impl<B: Base> Applier<B> {
     }
 
     /// Restarts from the LSM store and history, and replays the rest of the log.
-    pub(in crate::store) fn restart(&mut self) {
+    pub(crate) fn restart(&mut self) {
         let view = self.base.view().unwrap();
         let flush_metadata = flush_metadata_in(&view).unwrap();
         self.immutable.clear();
@@ -244,39 +235,39 @@ impl<B: Base> Applier<B> {
     }
 
     /// The snapshot that this node would send to another one.
-    pub(in crate::store) fn source(&self) -> Source<B::View, SimulatedFile> {
+    pub(crate) fn source(&self) -> Source<B::View, SimulatedFile> {
         let source = Source::open(&self.base, &self.history).unwrap();
         source.expect("a memtable was flushed")
     }
 
-    pub(in crate::store) fn last_entry(&self) -> &Entry {
+    pub(crate) fn last_entry(&self) -> &Entry {
         self.log.last().expect("an entry was applied")
     }
 
-    pub(in crate::store) fn disk(&self) -> &SimulatedDisk {
+    pub(crate) fn disk(&self) -> &SimulatedDisk {
         &self.disk
     }
 
-    pub(in crate::store) fn base(&self) -> &B {
+    pub(crate) fn base(&self) -> &B {
         &self.base
     }
 
-    pub(in crate::store) fn history(&self) -> &History<SimulatedDisk> {
+    pub(crate) fn history(&self) -> &History<SimulatedDisk> {
         &self.history
     }
 
     /// Takes a snapshot view of the current state.
-    pub(in crate::store) fn hold(&self) -> State<B::View> {
+    pub(crate) fn hold(&self) -> State<B::View> {
         let memory = self.store.pin().over(self.base.view().unwrap()).unwrap();
         memory.expect("no flush in between")
     }
 
-    pub(in crate::store) fn get(&self, key: &[u8]) -> Option<Record> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Record> {
         let stored = self.hold().get(key).unwrap()?;
         Some(stored.record().expect("resolved"))
     }
 
-    pub(in crate::store) fn keys(&self) -> Vec<Vec<u8>> {
+    pub(crate) fn keys(&self) -> Vec<Vec<u8>> {
         let state = self.hold();
         state
             .range(&[], None)
@@ -293,7 +284,7 @@ fn open_history(
     History::open(disk.clone(), StoreNumber::FIRST, through, oldest_kept).unwrap()
 }
 
-pub(in crate::store) fn put<'a>(
+pub(crate) fn put<'a>(
     key: &'a [u8],
     value: &'a [u8],
     condition: Condition,
@@ -307,6 +298,6 @@ pub(in crate::store) fn put<'a>(
     }
 }
 
-pub(in crate::store) fn delete(key: &[u8], condition: Condition) -> Command<'_> {
+pub(crate) fn delete(key: &[u8], condition: Condition) -> Command<'_> {
     Command::Delete { key, condition }
 }

@@ -18,8 +18,10 @@ pub struct DataLoss {
     /// Addresses of members, in addition to those in the flags.
     pub members: Vec<Address>,
     /// Whether the files are intact, and their member was removed or replaced.
-    pub(crate) was_removed: bool,
-    pub(crate) remains: Option<RemainingFiles>,
+    #[doc(hidden)]
+    pub was_removed: bool,
+    #[doc(hidden)]
+    pub remains: Option<RemainingFiles>,
 }
 
 /// What is readable of the files beside which a node waits.

@@ -91,7 +91,8 @@ mod view;
 pub use collecting::Collection;
 pub use config::BaseConfig;
 pub use engine::{CompactionStep, LsmBase};
-pub(crate) use readable::ReadableBase;
+#[doc(hidden)]
+pub use readable::ReadableBase;
 pub(in crate::store) use readable::ReadableRow;
 pub use readable::damaged_table;
 pub(in crate::store) use surveying::Found;

@@ -52,7 +52,8 @@ impl AuthState {
     }
 
     /// Returns whether the user of a guard still has the password and the token of that time.
-    pub(crate) fn is_same_login(&self, guard: &Guard) -> bool {
+    #[doc(hidden)]
+    pub fn is_same_login(&self, guard: &Guard) -> bool {
         let Guard::User {
             name,
             since,

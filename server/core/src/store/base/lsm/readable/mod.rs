@@ -49,7 +49,8 @@ pub(in crate::store) struct ReadableRow {
 }
 
 /// The readable parts of an LSM store.
-pub(crate) struct ReadableBase {
+#[doc(hidden)]
+pub struct ReadableBase {
     /// The tables of the state, from new to old.
     tables: Vec<(Listed, ReadableTable)>,
     /// Tables of later states, which only serve to find values.
@@ -63,7 +64,7 @@ pub(crate) struct ReadableBase {
 
 impl ReadableBase {
     /// Verifies every block of the LSM store in `directory`.
-    pub(crate) fn survey(directory: &Path) -> Result<ReadableBase, StoreError> {
+    pub fn survey(directory: &Path) -> Result<ReadableBase, StoreError> {
         let mut damaged = BTreeSet::new();
         let mut tables = Vec::new();
         for listed in listing::tables_in(directory, &mut damaged)? {
@@ -94,7 +95,7 @@ impl ReadableBase {
     }
 
     /// Gives up each table whose checksum is wrong although no block is damaged: one is in the wrong place (R101).
-    pub(crate) fn give_up_misplaced(&mut self) -> Result<(), StoreError> {
+    pub fn give_up_misplaced(&mut self) -> Result<(), StoreError> {
         for (listed, table) in &mut self.tables {
             let has_no_damage = table.damaged_at.is_none() && table.holes.is_empty();
             let Some(checksum) = listed.checksum.filter(|_| has_no_damage) else {
@@ -122,13 +123,13 @@ impl ReadableBase {
     }
 
     /// Paths of the damaged or missing files that were met so far.
-    pub(crate) fn damaged_files(&self) -> Vec<String> {
+    pub fn damaged_files(&self) -> Vec<String> {
         self.damaged.borrow().iter().cloned().collect()
     }
 
     /// Goes back to the state before the oldest damaged ingestion that no compaction has merged, if `accepts`
     /// agrees to that state. Compactions take all of level 0, so the other tables are older.
-    pub(crate) fn go_back(
+    pub fn go_back(
         &mut self,
         accepts: impl FnOnce(&ReadableBase) -> Result<bool, StoreError>,
     ) -> Result<(), StoreError> {
@@ -146,7 +147,7 @@ impl ReadableBase {
     }
 
     /// Goes back to the empty state.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.tables.clear();
     }
 
