@@ -36,12 +36,21 @@ const LAYERS: &[&[&str]] = &[
     &["rate_limits"],
     &["rights"],
     &["internal"],
-    &["replica"],
-    &["cold_files", "watch"],
-    &["log", "store"],
-    &["identity_file"],
-    &["answer_size", "client", "disk", "membership", "shares"],
-    // Both crates have such a module.
+    // The crates below the core. The compiler keeps their order.
+    &[
+        "answer_size",
+        "client",
+        "cold_files",
+        "disk",
+        "identity_file",
+        "log",
+        "membership",
+        "replica",
+        "shares",
+        "store",
+        "watch",
+    ],
+    // The server and the log each have such a module.
     &["system"],
 ];
 

@@ -107,7 +107,7 @@ fn re_exports(text: &str) -> BTreeMap<&str, &str> {
     paths.map(|path| (path[path.len() - 1].1, path[0].1)).collect()
 }
 
-/// Forbidden imports of a file, whose path is relative to `core/src`.
+/// Forbidden imports of a file, whose path is relative to the `src` of its crate.
 fn forbidden_imports(file: &Path, text: &str, re_exports: &BTreeMap<&str, &str>) -> Vec<String> {
     let modules = modules_of(file);
     let (folder, own, file) = (modules[0].as_str(), modules[1].as_str(), file.display());
@@ -144,9 +144,9 @@ fn forbidden_imports(file: &Path, text: &str, re_exports: &BTreeMap<&str, &str>)
     forbidden
 }
 
-/// Runs a check on each file below the `mod.rs` of a folder, with its path relative to `core/src` and its text.
+/// Runs a check on each file below the `mod.rs` of a folder, with its path relative to the `src` of its crate and its text.
 pub(super) fn assert_no_reports(folder: &str, check: impl Fn(&Path, &str) -> Vec<String>) {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("core/src");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join("src");
     let mut files = Vec::new();
     sources(&root.join(folder), &mut files);
     files.sort();
@@ -164,7 +164,7 @@ pub(super) fn assert_no_reports(folder: &str, check: impl Fn(&Path, &str) -> Vec
 #[test]
 fn imports_lead_to_lower_parts() {
     for folder in ["replica", "store"] {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("core/src/{folder}/mod.rs"));
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("{folder}/src/{folder}/mod.rs"));
         let root = std::fs::read_to_string(root).unwrap();
         let re_exports = re_exports(&root);
         assert_no_reports(folder, |file, text| forbidden_imports(file, text, &re_exports));

@@ -50,7 +50,14 @@ fn problems(text: &str) -> Vec<String> {
 fn a_planted_bug_takes_one_line_at_its_site() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
-    for folder in ["raft/src", "core/src", "src"] {
+    for folder in [
+        "raft/src",
+        "log/src",
+        "store/src",
+        "replica/src",
+        "core/src",
+        "src",
+    ] {
         sources(&root.join(folder), &mut files);
     }
     // These files define the hooks and this test.

@@ -20,6 +20,8 @@ mod log;
 mod mend;
 mod outgoing;
 mod store;
+#[cfg(test)]
+mod tests;
 
 use raftkv_protocol::Revision;
 

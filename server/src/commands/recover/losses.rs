@@ -139,7 +139,8 @@ pub(super) fn summary_in(directory: &Path) -> Vec<String> {
 }
 
 fn line_of(loss: &Loss) -> String {
-    const RESCUE: &str = "write a password into DIR/root.password, and log in with it (docs/operations/users.md)";
+    const RESCUE: &str =
+        "write a password into DIR/root.password, and log in with it (docs/operations/users.md)";
     match loss {
         Loss::Key { key, .. } => format!("key {}", quoted(key)),
         Loss::Version(key) => format!("version of {}", quoted(key)),

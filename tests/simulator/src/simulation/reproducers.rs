@@ -78,7 +78,7 @@ impl Row {
                 .map(Box::new)
                 .map(Reproducer::Profile),
             "sweep" => sweep::named(name).map(Box::new).map(Reproducer::Sweep),
-            "raft" | "core" | "script" => Some(Reproducer::Test),
+            "raft" | "log" | "store" | "replica" | "core" | "script" => Some(Reproducer::Test),
             _ => {
                 return Err(format!(
                     "the kind {kind} is not profile, sweep, raft, core or script"

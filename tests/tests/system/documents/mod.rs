@@ -60,7 +60,10 @@ fn the_page_of_rules_has_those_that_the_code_cites() {
     assert!(cited.len() > 50, "the sources were found: {cited:?}");
     let missing: Vec<_> = cited.difference(&explained).collect();
     let surplus: Vec<_> = explained.difference(&cited).collect();
-    assert!(missing.is_empty(), "cited, but not in docs/internals/rules.md: {missing:?}");
+    assert!(
+        missing.is_empty(),
+        "cited, but not in docs/internals/rules.md: {missing:?}"
+    );
     assert!(
         surplus.is_empty(),
         "in docs/internals/rules.md, but cited nowhere: {surplus:?}"

@@ -17,7 +17,7 @@ use crate::output::progress;
 /// Number of segments that the search reads before it turns to older ones.
 const STEP_FILES: usize = 32;
 
-/// The rows of the table of users, as `server/core/src/store/tables/auth.rs` defines them.
+/// The rows of the table of users, as `server/store/src/store/tables/auth.rs` defines them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Users {
     is_enabled: bool,

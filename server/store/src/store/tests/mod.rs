@@ -6,7 +6,6 @@ mod costs;
 pub(super) mod damage;
 mod deadlines;
 mod empty;
-mod full;
 mod given_up;
 mod history_pages;
 mod interrupted;

@@ -22,13 +22,14 @@ fn code_lines(text: &str) -> impl Iterator<Item = &str> {
         .filter(|line| !line.trim_start().starts_with("//"))
 }
 
+fn in_server(folder: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(folder)
+}
+
 fn files_of(folder: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    sources(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(folder),
-        &mut files,
-    );
-    assert!(!files.is_empty(), "src/{folder} holds sources");
+    sources(&in_server(folder), &mut files);
+    assert!(!files.is_empty(), "{folder} holds sources");
     files
 }
 
@@ -61,11 +62,11 @@ const WORLD: [&str; 9] = [
 fn store_and_replica_reach_no_clock_no_disk_no_network_and_no_hash_order() {
     let mut banned = WORLD.to_vec();
     banned.extend(["HashMap", "HashSet"]);
-    assert_eq!(offences("replica", &banned), Vec::<String>::new());
-    assert_eq!(offences("watch", &banned), Vec::<String>::new());
+    assert_eq!(offences("replica/src/replica", &banned), Vec::<String>::new());
+    assert_eq!(offences("store/src/watch", &banned), Vec::<String>::new());
     // The engine's library manages its own files, which are read and cleaned up in place. The store knows the
     // engine only by its trait, and the simulator uses a model instead.
-    let (engine, others): (Vec<_>, Vec<_>) = offences("store", &banned)
+    let (engine, others): (Vec<_>, Vec<_>) = offences("store/src/store", &banned)
         .into_iter()
         .partition(|offence| offence.contains("/base/lsm/") && offence.contains(".rs: std::fs"));
     assert_eq!(others, Vec::<String>::new());
@@ -75,7 +76,7 @@ fn store_and_replica_reach_no_clock_no_disk_no_network_and_no_hash_order() {
 #[test]
 fn log_reaches_no_clock_no_network_and_no_file_but_through_its_disk() {
     // The log thread is kept next to the log. It may use threads, but no clock, file or socket.
-    let (writer, others): (Vec<_>, Vec<_>) = offences("log", &WORLD)
+    let (writer, others): (Vec<_>, Vec<_>) = offences("log/src/log", &WORLD)
         .into_iter()
         .partition(|offence| offence.contains("/log/writer.rs: thread::"));
     assert_eq!(others, Vec::<String>::new());
@@ -95,9 +96,10 @@ fn planted_bugs_are_listed_and_the_lists_are_true() {
         crate::life::MUTANTS,
     ];
     let listed = lists.into_iter().flatten().map(|(name, _)| (*name).to_owned());
-    let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let used = raftkv_raft::simulation::names_in_sources(&sources, "mutant").unwrap();
-    assert_eq!(used, listed.collect());
+    let used = ["log/src", "store/src", "replica/src", "core/src"]
+        .into_iter()
+        .flat_map(|folder| raftkv_raft::simulation::names_in_sources(&in_server(folder), "mutant").unwrap());
+    assert_eq!(std::collections::BTreeSet::from_iter(used), listed.collect());
 }
 
 #[test]

@@ -1,8 +1,12 @@
 //! Seals and flushes that find the disk full.
 
+#[allow(dead_code, reason = "the tests of the store use all of it")]
+#[path = "../../../store/src/store/tests/rig.rs"]
+mod rig;
+
 use raftkv_protocol::{Condition, Record, Revision};
 
-use super::rig::{Applier, delete, put};
+use self::rig::{Applier, delete, put};
 use crate::internal::Input;
 use crate::jobs::StoreFiles;
 use crate::life::SimulatedDirectory;

@@ -1,4 +1,0 @@
-//! Tests of the sources and of the wire format. The scenarios of whole nodes are in `tests/simulator/tests/scenarios`.
-
-mod sources;
-mod translate;
