@@ -215,7 +215,7 @@ fn describe_unserved(failure: &Failure) -> &'static str {
     match failure.code {
         ErrorCode::NotServing => "no node served the request",
         ErrorCode::NoLeader if failure.leader.is_some() => "the request was not served",
-        _ => "the cluster has no leader",
+        _ => "the node that answered has no leader",
     }
 }
 
@@ -251,7 +251,10 @@ mod tests {
     fn a_node_that_does_not_serve_is_not_reported_as_a_missing_leader() {
         let message = |code| Error::from_failure(Failure::new(code, "why")).to_string();
         assert_eq!(message(ErrorCode::NotServing), "no node served the request: why");
-        assert_eq!(message(ErrorCode::NoLeader), "the cluster has no leader: why");
+        assert_eq!(
+            message(ErrorCode::NoLeader),
+            "the node that answered has no leader: why"
+        );
         let mut failure = Failure::new(ErrorCode::NoLeader, "why");
         failure.leader = Some(raftkv_protocol::LeaderHint {
             name: "n1".into(),

@@ -230,7 +230,10 @@ pub(super) fn beside<D: Directory>(
     let (cause, can_pass) = match left {
         Some(Restart::Removed) => {
             let cause = "the data directory belongs to a member that was removed";
-            tracing::warn!("{cause}. Its files stay until the cluster admits this node as a new member");
+            tracing::warn!(
+                "{cause}. Its files stay until the cluster admits this node as a new member. If \
+                 the removal was intended, stop this node; otherwise add it again with `kvctl member add`"
+            );
             (cause.to_owned(), false)
         }
         Some(Restart::SecondCluster) => {
@@ -241,9 +244,10 @@ pub(super) fn beside<D: Directory>(
         _ => {
             let cause = survey.refusal().cause();
             tracing::error!(
-                "{cause}. This node asks its cluster for its place under a new identity, and changes no file before a \
-                 majority has agreed. It resumes if its own files return. If no other node has the data, stop it and \
-                 run `server recover --data-dir DIR --new-cluster --salvage`"
+                "{cause}. This node asks its cluster to let it rejoin under a new identity, and then gets \
+                 the data from the other nodes. It changes no file before a majority has agreed, and it \
+                 resumes if its own files return. If no other node has the data, stop it and run `raftkv \
+                 recover --data-dir DIR --new-cluster --salvage`"
             );
             (cause, survey.shows_the_fault)
         }

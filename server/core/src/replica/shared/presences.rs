@@ -206,12 +206,16 @@ impl Presences {
                  directory has its latest data, restart the other members one by one, and then this node"
             )),
             Part::Removed => Some(
-                "this node was removed from the cluster; `kvctl member add` adds it again. With --repair off, first \
-                 empty its data directory and start it with --join. With the flags of etcd, delete the directory `member`, run `etcdctl member add`, and \
-                 start it with the printed settings"
+                "this node was removed from the cluster, so it serves no requests; its files are kept. If \
+                 that was intended, stop it and use other nodes. Otherwise `kvctl member add` adds it \
+                 again. With --repair off, first empty its data directory and start it with --join. With \
+                 the flags of etcd, delete the directory `member`, run `etcdctl member add`, and start it \
+                 with the printed settings"
                     .to_owned(),
             ),
-            Part::Waits { explanation } | Part::Fenced(Fence { explanation, .. }) => Some(explanation.clone()),
+            Part::Waits { explanation } | Part::Fenced(Fence { explanation, .. }) => {
+                Some(explanation.clone())
+            }
         }
     }
 }

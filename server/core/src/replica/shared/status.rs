@@ -143,8 +143,9 @@ impl Core {
     pub(crate) fn no_leader_in_time(&self) -> Response {
         let message = match self.leader_name() {
             Some(leader) => format!("leader {leader} was not reached in time; nothing was proposed, retry"),
-            None => "no leader is known, a majority of the nodes may be down or unreachable; nothing was \
-                proposed, retry"
+            None => "no leader is known: a majority of the nodes may be down or unreachable, or this node \
+                 is cut off or no longer a member. The request changed nothing. Check the nodes with \
+                 `kvctl status`, then retry"
                 .to_owned(),
         };
         self.refusal(ErrorCode::NoLeader, &message)

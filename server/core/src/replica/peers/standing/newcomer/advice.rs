@@ -200,7 +200,9 @@ impl Newcomer {
                  join again"
             ),
             (_, Some(warning), ..) => warning,
-            (_, _, Some((cluster, command)), _) => format!("waiting for admission to cluster {cluster}; run: {command}"),
+            (_, _, Some((cluster, command)), _) => format!("waiting for admission to cluster {cluster}; \
+                 until then, clients must use other nodes. If this node is not meant to be a member, stop \
+                 it. To admit it, run: {command}"),
             (.., Some(at)) if self.rejoining.loss.is_none() => {
                 let caller = self.statements.fresh(now).find(|(_, said)| said.cluster.is_some());
                 let other = caller.map(|(address, _)| format!(" If {address} is of the right cluster, use --join {address}"));
