@@ -225,7 +225,9 @@ impl LogEventWriter {
             LogEvent::FlagsIgnored { stored, flags } => warn!(
                 stored = names(stored),
                 flags = names(flags),
-                "--peers differs from the stored membership, which is used"
+                "--peers differs from the stored membership, which is used. The running cluster is not \
+                 affected, but a restored or recovered node waits for all nodes of --peers, so set it to \
+                 the present members"
             ),
         }
     }

@@ -198,8 +198,8 @@ impl Peers {
 
     fn is_alive_still(name: &NodeName) -> String {
         format!(
-            "{name} is still running: stop it first, or add the new node under another name and then remove \
-             {name}; --force replaces it anyway"
+            "{name} is still running, so it was not replaced: stop it first, or add the new node under \
+             another name and then remove {name}; --force replaces it anyway"
         )
     }
 

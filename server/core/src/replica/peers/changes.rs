@@ -483,7 +483,8 @@ pub(super) fn refused_or_later(reason: &NotProposed) -> Look {
         ),
         ChangeError::QuorumNotAlive { voters, alive } => Look::Refused(format!(
             "this would leave {voters} voters, of which {alive} have responded recently. That is no \
-             majority, so the cluster would stop: start the other nodes first, or override with --force"
+             majority, so the cluster would lose its quorum and stop; nothing was changed. Start the other \
+             nodes first, or override with --force"
         )),
     }
 }
