@@ -90,7 +90,7 @@ fn r130_a_low_majority_keeps_history_up_to_a_16th_of_the_reserve_and_says_so() {
     assert!(
         warnings(&mut cluster, leader).contains(&format!("the history before revision {oldest} is given up"))
     );
-    assert!(problem(&cluster, leader).contains("history is given up"));
+    assert!(problem(&cluster, leader).contains("history is discarded"));
     let deleted = cluster.call(leader, delete("large0")).header.revision;
     cluster.run_for(SECOND);
     assert!(

@@ -263,8 +263,12 @@ fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
     report(&mut cluster, followers[1], RESERVE / 2);
     let refusal = cluster.call(followers[0], put("k", "w")).outcome.unwrap_err();
     assert_eq!(refusal.code, ErrorCode::NoSpace);
-    assert!(refusal.message.contains("no majority of the voters has room"));
-    assert!(problem(&cluster, leader).contains("no majority of the voters has room"));
+    assert!(
+        refusal
+            .message
+            .contains("no majority of the voters has enough free space")
+    );
+    assert!(problem(&cluster, leader).contains("no majority of the voters has enough free space"));
 
     report(&mut cluster, followers[0], RESERVE / 2);
     let deleted = delete_together(&mut cluster, 3);

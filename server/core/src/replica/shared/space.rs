@@ -333,12 +333,14 @@ impl Space {
                 "its disk is nearly full: {free} MiB are free, and it needs {enough} MiB; free disk space or delete keys"
             )),
             State::Full if self.is_at_floor() => Some(format!(
-                "this node's disk is full: {free} MiB are free, so it has stopped storing new entries, does not lead, and \
-                 answers only stale reads. Free disk space or enlarge the volume; the node keeps voting, and continues by itself"
+                "this node's disk is full: {free} MiB are free, so it has stopped storing new entries, \
+                 does not lead, and answers only stale reads. No acknowledged write is lost. Free disk \
+                 space or enlarge the volume; the node keeps voting, and continues by itself"
             )),
             State::Full => Some(format!(
-                "this node's disk is full: {free} MiB are free, so it has stopped storing new entries, and answers only stale \
-                 reads. Free disk space or delete keys; the node keeps voting, and continues by itself"
+                "this node's disk is full: {free} MiB are free, so it has stopped storing new entries, and \
+                 answers only stale reads. No acknowledged write is lost. Free disk space or delete keys; \
+                 the node keeps voting, and continues by itself"
             )),
         }
     }

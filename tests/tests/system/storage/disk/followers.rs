@@ -84,7 +84,7 @@ fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_ba
         }
     };
     assert!(
-        refusal.contains("no majority of the voters has room"),
+        refusal.contains("no majority of the voters has enough free space"),
         "{refusal}"
     );
     assert!(keys >= 10 && disks.iter().all(|disk| disk.free_mib() >= RESERVE_MIB / 8));

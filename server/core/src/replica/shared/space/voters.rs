@@ -30,9 +30,9 @@ impl Lack {
             false => ("", ""),
         };
         format!(
-            "puts are refused, because no majority of the voters has room for them, and {history}most history is given up. \
-             Nearly full disks: {}. Reads and deletes still work, unless a majority is completely full. Free disk space \
-             there or delete keys{start}",
+            "puts are refused, because no majority of the voters has enough free space, and {history}most \
+             history is discarded. Nearly full disks: {}. No acknowledged write is lost. Reads and deletes \
+             still work, unless a majority is completely full. Free disk space there or delete keys{start}",
             self.names
         )
     }
