@@ -198,7 +198,7 @@ fn r110_a_recovery_fences_the_old_majority_until_it_is_resumed() {
         assert!(is_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
         assert_eq!(cluster.node(1).status(cluster.now).role, RoleName::Follower);
         assert!(warning(&cluster, 0, WarningKind::OtherCluster).contains("is fenced"));
-        assert!(warning(&cluster, 1, WarningKind::OtherCluster).ends_with("follow the status of this node"));
+        assert!(warning(&cluster, 1, WarningKind::OtherCluster).ends_with("this node says what to do"));
 
         // The cause is still there.
         (1..3).for_each(|machine| cluster.resume(machine));

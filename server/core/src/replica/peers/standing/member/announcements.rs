@@ -266,8 +266,9 @@ impl Peers {
         let (Presence { name, address, .. }, heard) = self.member.copy_heard.as_ref()?;
         (now.since(*heard) < WARNING).then(|| {
             WarningKind::CopiedDirectory.warning(format!(
-                "the server at {address} runs on a copy of the data directory of {name}, and does not serve: stop it. \
-                 To make another cluster from a copy, run `server recover --new-cluster --drill` on it"
+                "the server at {address} runs on a copy of the data directory of {name}, and does not \
+                 serve: stop it. The data of the cluster is not affected. To make another cluster from a \
+                 copy, run `server recover --new-cluster --drill` on it"
             ))
         })
     }

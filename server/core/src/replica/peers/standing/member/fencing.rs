@@ -63,7 +63,7 @@ impl Peers {
         let Introduction { name, address, .. } = &list.node;
         // Neither side can know which cluster the operator wants, so the advice names the condition for each step.
         let advice = if core.presences.is_fenced_or_waiting() {
-            ": follow the status of this node".to_owned()
+            ": the status of this node says what to do".to_owned()
         } else if said(list).is_some_and(|said| said.is_fenced_by(FenceCause::Superseded)) {
             ", and is fenced: switch it off, or let it join".to_owned()
         } else if supersedes_us(list) {
@@ -179,8 +179,9 @@ impl Peers {
             .or(own.map(|_| &core.config.introduction.name))
         {
             Some(name) => format!(
-                "the cluster may have lost acknowledged writes, which {name} still has: keep its data directory, and follow \
-                 its status"
+                "the cluster may have lost acknowledged writes, which {name} still has: keep its data \
+                 directory, because it may be the only copy. That node is fenced, and its line in `kvctl \
+                 status` says how to read its data"
             ),
             None => {
                 let RejectedLeader { address, said, .. } = self.rejected_leader(core, now)?;
