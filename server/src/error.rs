@@ -114,9 +114,11 @@ pub enum ServerError {
          directory; if there is none, remove the file `quarantine` from this one: the new cluster then takes \
          over its deviating state", directory.display())]
     RecoveryFromQuarantine { directory: PathBuf, explanation: String },
-    #[error("{} can not be restored: {source}", file.display())]
+    #[error("{} can not be restored: {source}. No cluster was created; correct the cause, or use another \
+         backup", file.display())]
     Backup { file: PathBuf, source: io::Error },
-    #[error("{} is not empty: choose another --data-dir, or move it away", directory.display())]
+    #[error("{} is not empty: choose another --data-dir, or move it away. A restore never overwrites \
+         existing data, so the files there are unchanged", directory.display())]
     RestoreOverData { directory: PathBuf },
     #[error("failed to create the data directory {}: {source}", directory.display())]
     RestoreDirectory { directory: PathBuf, source: io::Error },

@@ -64,7 +64,8 @@ async fn current_backup(
         tokio::time::sleep(Duration::from_secs(3)).await;
         if client.status().await.is_ok_and(|status| status.leader.is_none()) {
             eprintln!(
-                "kvctl: waiting for a leader; if the majority is lost, --stale takes what this node has"
+                "kvctl: waiting for a leader (`kvctl status` says why this node has none); if the majority \
+                 is lost, --stale backs up the data of this node, which may lack the latest writes"
             );
         }
         std::future::pending().await

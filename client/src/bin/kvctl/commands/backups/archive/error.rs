@@ -66,8 +66,9 @@ pub(crate) enum ArchiveError {
     #[error("a newer version of raftkv has created this archive: use its kvctl")]
     NewerFormat,
     #[error(
-        "the archive belongs to cluster {} with history epoch {}, but the endpoints lead to cluster {} with epoch {}: \
-         check --endpoints; a restored or recovered cluster needs a new URL",
+        "the archive belongs to cluster {} with history epoch {}, but the endpoints lead to cluster {} \
+         with epoch {}, whose data is not archived here: check --endpoints; a restored or recovered \
+         cluster needs a new URL. The existing archive can still be restored",
         archived.cluster, archived.epoch, found.cluster, found.epoch
     )]
     OtherCluster { archived: Source, found: Source },
