@@ -97,12 +97,16 @@ fn explain_identity(error: &rustls::Error) -> String {
 pub(crate) fn explain(error: &rustls::Error) -> String {
     use rustls::{AlertDescription as Alert, CertificateError as Bad, Error};
     let advice = match error {
-        Error::InvalidMessage(_) => "does the other side speak TLS at all?",
+        Error::InvalidMessage(_) => {
+            "does the other side speak TLS at all? Either both sides must use TLS \
+             (--tls-ca), or neither"
+        }
         Error::InvalidCertificate(Bad::BadSignature) => {
             "its certificate is not signed by the authority configured here, or an RSA key has fewer than 2048 bits"
         }
         Error::InvalidCertificate(Bad::UnknownIssuer) => {
-            "its certificate is not signed by the authority configured here"
+            "its certificate is not signed by the authority configured here: check that both sides use the \
+             same CA (--tls-ca)"
         }
         Error::InvalidCertificate(Bad::NotValidForName | Bad::NotValidForNameContext { .. }) => {
             "its certificate must name the host or IP address that was dialled (subject alternative name)"
@@ -130,7 +134,8 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
              server with --tls-client-certificates optional"
         }
         Error::AlertReceived(Alert::UnknownCA) => {
-            "the other side does not trust the authority of the local certificate"
+            "the other side does not trust the authority of the local certificate: use a certificate that \
+             is signed by a CA that it trusts"
         }
         Error::AlertReceived(Alert::CertificateExpired) => "the local certificate has expired: renew it",
         Error::InvalidCertificate(

@@ -89,7 +89,8 @@ impl Caller {
     pub(crate) fn explain(&self, error: LoginError) -> String {
         match error {
             LoginError::Unknown if self.users.is_enabled() => {
-                "the token is unknown or has ended: log in again, or ask an administrator for a new token"
+                "the token is unknown, has expired or was revoked: log in again, or ask an administrator \
+                 for a new token"
                     .to_owned()
             }
             _ => error.to_string(),

@@ -211,7 +211,9 @@ impl Tls {
                 from = from.map(tracing::field::display),
                 %reason,
                 refused,
-                "a TLS handshake failed; all failures are counted in raftkv_tls_handshakes_refused_total"
+                "a TLS handshake failed, so the connection was refused before any request: check the \
+                 certificate and the TLS settings of the other side. This is logged at most once a minute; \
+                 all failures are counted in raftkv_tls_handshakes_refused_total"
             );
         }
     }
@@ -229,8 +231,9 @@ impl Tls {
         if is_to_warn(left, warned_at, now) {
             tracing::warn!(
                 days_left = left.as_secs() / 86_400,
-                "this node's certificate expires soon, after which nobody can connect: replace its files, \
-                 they are reloaded automatically"
+                "this node's certificate expires soon, after which nobody can connect: renew it (`kvctl \
+                 certificate node NAME --host HOST --renew`) and replace its files. They are reloaded \
+                 automatically, without a restart"
             );
         }
     }
