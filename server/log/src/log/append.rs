@@ -295,7 +295,7 @@ impl<D: Disk> Log<D> {
         planted!("X13_hard_state_after_its_entries" => let hard_state = self.hard_state);
         self.take_hard_state(writes);
         let header = BatchHeader {
-            memtable: self.active.number,
+            segment: self.active.number,
             number: self.next_batch,
             synced_through: self.synced,
             body_bytes: 0,

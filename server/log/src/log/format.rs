@@ -288,7 +288,7 @@ impl SegmentHeader {
 /// Header of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct BatchHeader {
-    pub(super) memtable: u64,
+    pub(super) segment: u64,
     pub(super) number: u64,
     pub(super) synced_through: u64,
     pub(super) body_bytes: u32,
@@ -306,7 +306,7 @@ impl BatchHeader {
         let (header, body) = batch.split_at_mut(BATCH_HEADER_BYTES);
         header.fill(0);
         header[..4].copy_from_slice(BATCH_MAGIC);
-        put_u64(header, 8, self.memtable);
+        put_u64(header, 8, self.segment);
         put_u64(header, 16, self.number);
         put_u64(header, 24, self.synced_through);
         put_u32(header, 32, self.body_bytes);
@@ -328,7 +328,7 @@ impl BatchHeader {
             return None;
         }
         Some(BatchHeader {
-            memtable: get_u64(header, 8),
+            segment: get_u64(header, 8),
             number: get_u64(header, 16),
             synced_through: get_u64(header, 24),
             body_bytes: get_u32(header, 32),

@@ -88,7 +88,7 @@ impl Lead {
 
     fn seal(&mut self, start: usize, body_bytes: u32, records: u32, announced: Option<Index>) -> BatchHeader {
         let header = BatchHeader {
-            memtable: self.header.number,
+            segment: self.header.number,
             number: self.next_batch,
             synced_through: self.next_batch - 1,
             body_bytes,

@@ -71,7 +71,7 @@ impl Segment {
         let header = header.and_then(|bytes| SegmentHeader::decode(&bytes.try_into().ok()?).ok());
         let (mut batches, mut offset) = (Vec::new(), SEGMENT_HEADER_BYTES as u64);
         while offset < length {
-            let batch = header_at(&file, offset).filter(|batch| batch.memtable == number);
+            let batch = header_at(&file, offset).filter(|batch| batch.segment == number);
             batches.extend(batch.map(|batch| (offset, batch)));
             offset += batch.map_or(SECTOR_BYTES, |batch| batch.batch_bytes());
         }

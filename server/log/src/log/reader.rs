@@ -166,12 +166,12 @@ fn take_entries(bytes: &Bytes, stretch: Stretch, read: &mut Wanted) -> Result<()
     Ok(())
 }
 
-fn checked_header(batch: &[u8], memtable: u64, number: u64, chain: u32) -> Result<BatchHeader, String> {
+fn checked_header(batch: &[u8], segment: u64, number: u64, chain: u32) -> Result<BatchHeader, String> {
     let header = BatchHeader::decode(batch).ok_or("the batch's header can not be read")?;
-    if header.memtable != memtable || header.number != number {
+    if header.segment != segment || header.number != number {
         return Err(format!(
-            "found batch {} of segment {} in place of batch {number} of segment {memtable}",
-            header.number, header.memtable
+            "found batch {} of segment {} in place of batch {number} of segment {segment}",
+            header.number, header.segment
         ));
     }
     if !header.is_intact(batch, chain) {

@@ -447,7 +447,7 @@ fn next_batch<F: DiskFile>(
     let Some(header) = BatchHeader::decode(window.get(offset, BATCH_HEADER_BYTES as u64)?) else {
         return Ok(None);
     };
-    let is_next = header.memtable == segment.number
+    let is_next = header.segment == segment.number
         && header.number == next.number
         && header.synced_through < header.number;
     if !is_next {
@@ -553,7 +553,7 @@ pub(super) fn replay_newest<D: Disk>(
         let place = lead.end();
         let (copied, bytes) = lead.copy(&header, batch);
         replay
-            .take(copied.memtable, place, &copied, bytes)
+            .take(copied.segment, place, &copied, bytes)
             .map_err(|what| segment.damaged(offset, what))?;
         offset += header.batch_bytes();
         next = Next {
@@ -585,7 +585,7 @@ fn last_proven<F: DiskFile>(
     let (mut proven, mut number, mut offset) =
         (replay.proven, replay.next_batch, SEGMENT_HEADER_BYTES as u64);
     while let Some(header) = BatchHeader::decode(window.get(offset, BATCH_HEADER_BYTES as u64)?) {
-        if header.memtable != segment.header.number || header.number != number {
+        if header.segment != segment.header.number || header.number != number {
             break;
         }
         proven = proven.max(header.synced_through);
@@ -614,7 +614,7 @@ fn judge_tail<F: DiskFile>(
         let sector = window
             .get(at, SECTOR_BYTES)
             .map_err(io_error("reading", &segment.name))?;
-        let header = BatchHeader::decode(sector).filter(|header| header.memtable == segment.header.number);
+        let header = BatchHeader::decode(sector).filter(|header| header.segment == segment.header.number);
         let Some(header) = header else {
             let is_zero = sector.iter().all(|byte| *byte == 0);
             is_clean &= is_zero || segment.header.origin == Origin::Recycled;

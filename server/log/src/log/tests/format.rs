@@ -88,7 +88,7 @@ fn replayed(last: EntryId, entry: EntryId, term: u64, commit: u64) -> Result<(),
         &mut Outline::new(before, Some(before)),
     );
     let header = BatchHeader {
-        memtable: 1,
+        segment: 1,
         number: 5,
         synced_through: 4,
         body_bytes: 0,
