@@ -35,9 +35,6 @@ const WALL_TOLERANCE: Duration = Duration::from_millis(100);
 /// Time within which a new leader records its wall-clock time, if that is necessary.
 const RECORD_WITHIN: Duration = Duration::from_secs(5);
 
-/// After a start, the term is at least the time since 1970 in this unit. Elections are rarer.
-const TERM_US: u64 = 100_000;
-
 /// Minimum interval between ticks for deadlines that have passed.
 const DUE_TICK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -393,22 +390,6 @@ impl Core {
             mark("time of day recorded");
             self.clock.record_proposed(now, wall_time);
         }
-    }
-
-    /// Makes the first term after the start of a member later than all that the cluster has used (R109). That member may be an
-    /// older copy. The new leader would then write other entries with the ids of lost ones, and no node could see the conflict.
-    /// Below cluster version 5, the node that has those entries may run an older release. It would abort at the conflict.
-    pub(crate) fn skip_forgotten_terms(&mut self, now: Time) {
-        let contact = self.raft.leader_contact(now);
-        let start = &mut self.presences.start_without_leader;
-        start.take_if(|start| contact.is_some_and(|ago| ago < now.since(*start)));
-        let may_have_forgotten = start.is_some()
-            && self.raft.last().index > Index::FIRST
-            && (self.members.version() >= ClusterVersion::V5 || mutant("term_jumps_beside_older_releases"));
-        planted!("forgotten_terms_used_again" => let may_have_forgotten = false);
-        let now_us = self.clock.own_wall_us(now).filter(|_| may_have_forgotten);
-        self.raft
-            .set_least_campaign_term(Term(now_us.unwrap_or(0) / TERM_US));
     }
 
     /// The log time of `ago_us` ago. If the wall-clock time was never recorded, time without a leader does

@@ -8,6 +8,7 @@
 //! status.rs     headers and refusals
 //! members.rs    configurations in the log
 //! presences.rs  addresses of the members, and whether this node participates
+//! elections.rs  the term of the first election after a start
 //! log_clock.rs  log time, the clock for leases and expiring keys
 //! promises.rs   renewals of leases that the log does not have yet
 //! space.rs      puts refused before the disk is full
@@ -18,6 +19,7 @@
 //! ```
 
 pub(super) mod core;
+mod elections;
 pub(super) mod expiry;
 pub(super) mod input;
 pub(super) mod log_clock;
