@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
     LimitScope, Permission, PermissionKind, RateLimit, Request, Role, Secret, StoredToken, TokenInfo,
@@ -270,7 +271,7 @@ impl Auth {
     /// Tells the cluster that it has no archive any more. It needs cluster version 4.
     #[doc(hidden)]
     pub async fn forget_archive(&self) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::ExpectArchive(false)).await
+        self.command(ExtensionCommand::ExpectArchive(false).into()).await
     }
 
     /// Gives a permission the form in which the role has the same keys. etcd's clients can name one key in two ways.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use raftkv_protocol::archive::ArchiveRequest;
+use raftkv_protocol::internal::feature_of_extension;
 use raftkv_protocol::internal::{HOLDINGS, HoldingsQuestion, OWNED_COSTS, STATEMENTS};
 use raftkv_protocol::{
     Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ClusterId, ConnectionContext, ErrorCode, FOLDERS,
@@ -268,6 +269,12 @@ impl Connection {
         let timeout = timeout - (timeout / 10).min(LONGEST_WAY_BACK);
         // 0 would select the server's default.
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
+        if let Request::Auth(auth) = request
+            && let Some((feature, purpose)) = feature_of_extension(auth)
+            && self.features & feature == 0
+        {
+            return Err(self.too_old_to(purpose));
+        }
         match request {
             Request::Range(range) if range.usage_below.is_some() && self.features & FOLDERS == 0 => {
                 return Err(self.too_old_to("report the sizes of folders"));
@@ -287,9 +294,6 @@ impl Connection {
             {
                 return Err(self.too_old_to("list the changes of a prefix"));
             }
-            Request::Auth(auth) if matches!(**auth, AuthRequest::Top(_)) && self.features & TOP == 0 => {
-                return Err(self.too_old_to("count calls"));
-            }
             Request::Auth(auth) if auth.is_about_limits() && self.features & RATE_LIMITS == 0 => {
                 return Err(self.too_old_to("have rate limits"));
             }
@@ -298,26 +302,6 @@ impl Connection {
                     && self.features & OWN_PASSWORD == 0 =>
             {
                 return Err(self.too_old_to("let users change their own password"));
-            }
-            Request::Auth(auth)
-                if matches!(**auth, AuthRequest::Holdings(_)) && self.features & HOLDINGS == 0 =>
-            {
-                return Err(self.too_old_to("show the quotas of clients"));
-            }
-            Request::Auth(auth)
-                if matches!(**auth, AuthRequest::Change(AuthCommand::ExpectArchive(_)))
-                    && self.features & HOLDINGS == 0 =>
-            {
-                return Err(self.too_old_to("remember an archive"));
-            }
-            Request::Auth(auth)
-                if matches!(
-                    **auth,
-                    AuthRequest::Holdings(HoldingsQuestion::Occupied)
-                        | AuthRequest::Change(AuthCommand::Forget(_))
-                ) && self.features & OWNED_COSTS == 0 =>
-            {
-                return Err(self.too_old_to("show or drop stored answers"));
             }
             Request::Backup(BackupRequest::Archive(
                 ArchiveRequest::OwnedChanges(_) | ArchiveRequest::LeasesAfter(_),

@@ -1,5 +1,7 @@
 //! The requests of `kvctl quota`. They are no stable part of the library.
 
+use raftkv_protocol::internal::ExtensionCommand;
+use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::internal::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner,
@@ -8,6 +10,7 @@ use raftkv_protocol::{
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
+use crate::extension::wrong_extension;
 use crate::request::NO_LIMITS;
 
 impl Client {
@@ -34,7 +37,7 @@ impl Client {
     pub async fn forget_keys_of(&self, owner: Option<Owner>) -> Result<u64, Error> {
         let mut all = 0;
         loop {
-            let forget = AuthRequest::Change(AuthCommand::Forget(Forgetting::KeysOf(owner)));
+            let forget = AuthRequest::Change(ExtensionCommand::Forget(Forgetting::KeysOf(owner)).into());
             match self.holdings_after(forget).await? {
                 Holdings::Forgotten { keys, has_more: true } => all += keys,
                 Holdings::Forgotten { keys, .. } => return Ok(all + keys),
@@ -74,22 +77,18 @@ impl Client {
     }
 
     async fn ask_holdings(&self, question: HoldingsQuestion) -> Result<Holdings, Error> {
-        self.holdings_after(AuthRequest::Holdings(question)).await
+        self.holdings_after(ExtensionRequest::Holdings(question).into())
+            .await
     }
 
     async fn holdings_after(&self, request: AuthRequest) -> Result<Holdings, Error> {
-        let other = match self.execute(Request::Auth(Box::new(request))).await? {
-            Answer::Auth(answer) => match *answer {
-                AuthAnswer::Holdings(holdings) => return Ok(holdings),
-                other => Answer::Auth(Box::new(other)),
-            },
-            other => other,
-        };
-        Err(unexpected("the holdings of clients", &other, Applied::No))
+        match self.ask_extension(request).await? {
+            ExtensionAnswer::Holdings(holdings) => Ok(holdings),
+            other => Err(wrong_extension("the holdings of clients", other)),
+        }
     }
 }
 
 fn wrong(holdings: Holdings) -> Error {
-    let answer = Answer::Auth(Box::new(AuthAnswer::Holdings(holdings)));
-    unexpected("other holdings", &answer, Applied::No)
+    wrong_extension("other holdings", ExtensionAnswer::Holdings(holdings))
 }

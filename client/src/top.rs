@@ -1,9 +1,11 @@
 //! The load of the cluster by user, address or prefix.
 
+use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{Answer, AuthAnswer, AuthRequest, Grouping, Request, Top};
 
-use crate::client::{Client, unexpected};
-use crate::error::{Applied, Error};
+use crate::client::Client;
+use crate::error::Error;
+use crate::extension::wrong_extension;
 
 impl Client {
     /// Lets all nodes count the calls of their clients for a second, and returns the heaviest consumers. It needs an
@@ -12,14 +14,9 @@ impl Client {
     /// # Errors
     /// `bad_request` if the first endpoint that can be reached is too old for it.
     pub async fn top(&self, grouping: Grouping) -> Result<Top, Error> {
-        let request = Request::Auth(Box::new(AuthRequest::Top(grouping)));
-        let other = match self.execute(request).await? {
-            Answer::Auth(answer) => match *answer {
-                AuthAnswer::Top(top) => return Ok(*top),
-                other => Answer::Auth(Box::new(other)),
-            },
-            other => other,
-        };
-        Err(unexpected("the load of the cluster", &other, Applied::No))
+        match self.ask_extension(ExtensionRequest::Top(grouping).into()).await? {
+            ExtensionAnswer::Top(top) => Ok(*top),
+            other => Err(wrong_extension("the load of the cluster", other)),
+        }
     }
 }

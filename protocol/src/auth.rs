@@ -21,7 +21,7 @@ pub use rate_limit::{
     LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
 };
 
-use crate::internal::{Holdings, HoldingsQuestion};
+use crate::internal::{ExtensionAnswer, ExtensionRequest, Holdings, HoldingsQuestion};
 use crate::{Grouping, KeySpan, Top};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
@@ -104,9 +104,12 @@ pub enum AuthRequest {
         /// The new password; not empty.
         new: Secret,
     },
-    /// Returns `AuthAnswer::Holdings`. The variant is unstable.
+    /// The released form of an `ExtensionRequest`.
     #[doc(hidden)]
     Holdings(HoldingsQuestion),
+    /// Carries all later requests, which need not concern users. The variant is unstable.
+    #[doc(hidden)]
+    Extension(ExtensionRequest),
 }
 
 impl AuthRequest {
@@ -124,6 +127,7 @@ impl AuthRequest {
             | AuthRequest::Role(_)
             | AuthRequest::Tokens
             | AuthRequest::Holdings(_)
+            | AuthRequest::Extension(_)
             | AuthRequest::Limits => false,
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
@@ -171,9 +175,12 @@ pub enum AuthAnswer {
     Top(Box<Top>),
     /// All rate limits, with their remaining times.
     Limits(Vec<RateLimit>),
-    /// What is charged to clients. The variant is unstable.
+    /// The released form of an `ExtensionAnswer`.
     #[doc(hidden)]
     Holdings(Holdings),
+    /// Carries all later answers. The variant is unstable.
+    #[doc(hidden)]
+    Extension(ExtensionAnswer),
 }
 
 /// The rules that decide about the clients of a node.

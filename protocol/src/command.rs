@@ -3,13 +3,16 @@
 
 pub(crate) mod key_terms;
 mod new_ids;
+pub(crate) mod walk;
 
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::key_terms::KeyMaker;
+use self::walk::Part;
 use crate::auth::is_guarded;
+use crate::internal::ExtensionCommand;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
@@ -199,9 +202,10 @@ impl Command<'_> {
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
             Command::Auth(change) if change.is_about_limits() => ClusterVersion::V3,
             Command::Auth(change) if matches!(**change, AuthCommand::RenewKey(_)) => ClusterVersion::V3,
-            Command::Auth(change) if matches!(**change, AuthCommand::ExpectArchive(_)) => ClusterVersion::V4,
-            Command::Auth(change) if matches!(**change, AuthCommand::Forget(_)) => ClusterVersion::V5,
-            Command::Auth(_) | Command::Compact { .. } => ClusterVersion::V2,
+            Command::Auth(change) => {
+                ExtensionCommand::cluster_version_of(change).unwrap_or(ClusterVersion::V2)
+            }
+            Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } if key_terms::split(command).0.is_some() => ClusterVersion::V5,
             Command::Once { command, .. } if new_ids::split(command).0.is_some() => ClusterVersion::V4,
@@ -479,20 +483,11 @@ fn version_with_size(command: &Command<'_>, encoded: &[u8]) -> ClusterVersion {
     }
 }
 
-/// Number of all conditions and operations in a command of cluster version 1.
+/// Number of all conditions and operations in a command.
 fn txn_elements(command: &Command<'_>) -> usize {
-    fn count(txn: &Txn<'_>) -> usize {
-        let ops = txn.then.iter().chain(&txn.otherwise).map(|op| match op {
-            Op::Txn(encoded) => 1 + Txn::decode(encoded).map_or(0, |nested| count(&nested)),
-            _ => 1,
-        });
-        txn.compare.len() + ops.sum::<usize>()
-    }
-    match command {
-        Command::Txn(txn) => count(txn),
-        Command::Once { command, .. } => decode_command(command).map_or(0, |inner| txn_elements(&inner)),
-        _ => 0,
-    }
+    let mut count = 0;
+    command.walk(|part| count += usize::from(matches!(part, Part::Compare(_) | Part::Op(_))));
+    count
 }
 
 fn only_reads(command: &Command<'_>) -> bool {

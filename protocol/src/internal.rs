@@ -1,6 +1,7 @@
 //! Items that only the crates of raftkv use. This module is unstable: any release can change its interface. The bytes
 //! and texts that it puts on the wire never change once released.
 
+mod extensions;
 mod holdings;
 mod lease_pages;
 mod message;
@@ -12,8 +13,10 @@ mod statement;
 
 pub use crate::auth::guard::with_guard;
 pub use crate::command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
+pub use crate::command::walk::{Part, decode_inner};
 pub use crate::frame::SkippedBody;
 pub use crate::wire::{begin_watch_response, encode_watch_part, peek_request};
+pub use extensions::{EXTENSIONS, ExtensionAnswer, ExtensionCommand, ExtensionRequest, feature_of_extension};
 pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
 pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};

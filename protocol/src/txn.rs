@@ -407,6 +407,19 @@ pub fn unwrap_omitted(result: OpResult) -> (OpResult, bool) {
     }
 }
 
+impl<'a> Op<'a> {
+    /// The keys that the operation reads or writes; `None`: it is a nested transaction.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn keys(&self) -> Option<Keys<'a>> {
+        match *self {
+            Op::Put { key, .. } | Op::Update { key, .. } | Op::Increment { key, .. } => Some(Keys::One(key)),
+            Op::Delete { keys, .. } | Op::Get { keys, .. } | Op::Select { keys, .. } => Some(keys),
+            Op::Txn(_) => None,
+        }
+    }
+}
+
 impl<'a> Txn<'a> {
     /// Encodes the transaction for use in [`Op::Txn`].
     #[must_use]

@@ -177,13 +177,15 @@ pub enum AuthCommand {
     /// Replaces a key of login tokens that was set before cluster version 3, because backups may have it. That ends
     /// all login tokens. A newer key stays. Needs cluster version 3.
     RenewKey(SigningKey),
-    /// Sets whether the cluster has an archive, so that its nodes warn when no archiver reports. Needs cluster version 4.
+    /// The released form of an `ExtensionCommand`.
     #[doc(hidden)]
     ExpectArchive(bool),
-    /// Drops stored answers, and returns `Holdings::Forgotten`. Needs cluster version 5. It is here because
-    /// [`Command`](crate::Command) cannot grow.
+    /// The released form of an `ExtensionCommand`.
     #[doc(hidden)]
     Forget(crate::internal::Forgetting),
+    /// Carries all later commands, which need not concern users. Needs cluster version 6.
+    #[doc(hidden)]
+    Extension(crate::internal::ExtensionCommand),
 }
 
 impl AuthCommand {

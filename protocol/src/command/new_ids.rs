@@ -133,14 +133,9 @@ impl CheckedCommand {
     }
 
     fn grants_id_of_an_owner(&self) -> bool {
-        fn grants(encoded: &[u8]) -> bool {
-            match decode_command(encoded) {
-                Ok(Command::GrantLease { id, .. }) => id.and_then(Owner::of_lease).is_some(),
-                Ok(Command::Once { command, .. }) => grants(command),
-                _ => false,
-            }
-        }
-        self.effort.lane == Lane::Control && grants(&self.encoded)
+        self.effort.lane == Lane::Control
+            && matches!(super::walk::decode_inner(&self.encoded),
+                Ok(Command::GrantLease { id: Some(id), .. }) if Owner::of_lease(id).is_some())
     }
 
     /// Drops the additions of a node that this cluster version cannot apply.

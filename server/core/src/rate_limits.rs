@@ -10,6 +10,7 @@
 #[cfg(test)]
 mod tests;
 
+use raftkv_protocol::internal::Part;
 use raftkv_protocol::{
     Command, HistorySubject, Keys, LeaseId, LeaseQuery, LimitScope, MAX_RATE_LIMITS, Op, RateLimit, Request,
     Txn, decode_command,
@@ -133,28 +134,23 @@ fn visit_request(request: &Request, visit: &mut impl FnMut(Keys<'_>)) -> Option<
     })
 }
 
+/// Visits the keys of a command; `None`: it does not count.
 fn visit_command(command: &Command<'_>, visit: &mut impl FnMut(Keys<'_>)) -> Option<()> {
-    match command {
-        Command::Put { key, .. } | Command::Delete { key, .. } => visit(Keys::One(key)),
-        Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => visit_txn(txn, visit),
-        Command::Once { command, .. } => visit_command(&decode_command(command).ok()?, visit)?,
-        Command::GrantLease { .. } => {}
-        _ => return None,
-    }
-    Some(())
-}
-
-fn visit_txn(txn: &Txn<'_>, visit: &mut impl FnMut(Keys<'_>)) {
-    txn.compare.iter().for_each(|compare| visit(compare.keys));
-    for op in txn.then.iter().chain(&txn.otherwise) {
-        match op {
-            Op::Put { key, .. } | Op::Update { key, .. } | Op::Increment { key, .. } => visit(Keys::One(key)),
-            Op::Delete { keys, .. } | Op::Get { keys, .. } | Op::Select { keys, .. } => visit(*keys),
-            Op::Txn(nested) => Txn::decode(nested)
-                .iter()
-                .for_each(|nested| visit_txn(nested, visit)),
-        }
-    }
+    let mut counts = false;
+    command.walk(|part| {
+        let keys = match part {
+            Part::Key(key) => Some(Keys::One(key)),
+            Part::Compare(compare) => Some(compare.keys),
+            Part::Op(op) => op.keys(),
+            Part::Txn | Part::NewLease(_) => None,
+            Part::Leases(_) | Part::NewSession | Part::Session(_) | Part::AnyData | Part::Administration => {
+                return;
+            }
+        };
+        counts = true;
+        keys.into_iter().for_each(&mut *visit);
+    });
+    counts.then_some(())
 }
 
 /// The earlier requests of one call.

@@ -5,6 +5,7 @@ mod leases;
 mod new_ids;
 
 use raftkv_protocol::internal::BACKUP_ROLE;
+use raftkv_protocol::internal::Part;
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
     LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
@@ -156,47 +157,24 @@ impl Grants {
     }
 
     fn check_command(&self, command: &Command<'_>) -> Result<(), Failure> {
-        match command {
-            Command::Put { key, .. } | Command::Delete { key, .. } => {
-                self.check(Right::Write, &Keys::One(key))
-            }
-            Command::Txn(txn) | Command::EtcdTxn(txn) => self.check_txn(txn),
-            Command::GrantLease { .. } if self.is_user() => Ok(()),
-            Command::GrantLease { id: None, .. } | Command::OpenSession { .. } => match self.owner {
+        command.try_walk(&mut |part| match part {
+            Part::Key(key) => self.check(Right::Write, &Keys::One(key)),
+            Part::Txn => Ok(()),
+            Part::Compare(compare) => match compare.test {
+                Test::Value(..) => self.check(Right::Read, &compare.keys),
+                _ => self.check_look(&compare.keys),
+            },
+            Part::Op(op) => self.check_op(op),
+            Part::NewLease(_) if self.is_user() => Ok(()),
+            Part::NewLease(None) | Part::NewSession => match self.owner {
                 Some(_) if !self.rights.writes.is_empty() => Ok(()),
                 _ => Err(self.refusal("write anything, so it needs no lease or session")),
             },
-            Command::GrantLease { id: Some(id), .. } | Command::RevokeLease { id } => self.check_lease(*id),
-            Command::RenewLeases { ids } => ids.iter().try_for_each(|id| self.check_lease(*id)),
-            Command::OpenSessionAs { session, .. }
-            | Command::RenewSession { session }
-            | Command::CloseSession { session } => self.check_session(*session),
-            // The decoder refuses nested idempotency keys, and commands that only the leader writes. A trim
-            // of history and an import are reserved for administrators.
-            Command::Once { .. }
-            | Command::Tick
-            | Command::Auth(_)
-            | Command::WallTime { .. }
-            | Command::Authors { .. }
-            | Command::KeepHistoryFrom { .. }
-            | Command::Compact { .. }
-            | Command::Replay(_)
-            | Command::Import { .. }
-            | Command::Scrub { .. } => Err(self.refusal("send this command")),
-        }
-    }
-
-    fn check_txn(&self, txn: &Txn<'_>) -> Result<(), Failure> {
-        for compare in &txn.compare {
-            match compare.test {
-                Test::Value(..) => self.check(Right::Read, &compare.keys)?,
-                _ => self.check_look(&compare.keys)?,
-            }
-        }
-        for op in txn.then.iter().chain(&txn.otherwise) {
-            self.check_op(op)?;
-        }
-        Ok(())
+            Part::NewLease(Some(id)) => self.check_lease(id),
+            Part::Leases(ids) => ids.iter().try_for_each(|id| self.check_lease(*id)),
+            Part::Session(session) => self.check_session(session),
+            Part::AnyData | Part::Administration => Err(self.refusal("send this command")),
+        })
     }
 
     fn check_op(&self, op: &Op<'_>) -> Result<(), Failure> {
@@ -231,11 +209,10 @@ impl Grants {
                 ..
             } => self.check_look(keys),
             Op::Get { keys, .. } | Op::Select { keys, .. } => self.check(Right::Read, keys),
-            Op::Txn(encoded) => {
-                let txn = Txn::decode(encoded)
-                    .map_err(|_| self.refusal("send a transaction that can not be decoded"))?;
-                self.check_txn(&txn)
-            }
+            // The walk continues with its parts.
+            Op::Txn(encoded) => Txn::decode(encoded)
+                .map(drop)
+                .map_err(|_| self.refusal("send a transaction that can not be decoded")),
         }
     }
 
@@ -351,11 +328,13 @@ fn alternatives(granted: &[KeySpan]) -> String {
 
 /// The id of the lease that a command grants. It is 0 if the server chooses it.
 fn granted_lease(command: &Command<'_>) -> Option<LeaseId> {
-    match command {
-        Command::GrantLease { id, .. } => Some(id.unwrap_or(LeaseId(0))),
-        Command::Once { command, .. } => granted_lease(&decoded(command).ok()?),
-        _ => None,
-    }
+    let mut granted = None;
+    command.walk(|part| {
+        if let Part::NewLease(id) = part {
+            granted = Some(id.unwrap_or(LeaseId(0)));
+        }
+    });
+    granted
 }
 
 fn decoded(command: &[u8]) -> Result<Command<'_>, Failure> {

@@ -7,6 +7,7 @@ use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
+use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery,
@@ -213,12 +214,12 @@ pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesRespo
 /// Removes the leases without keys that are not those of the user. Only their ids protect them.
 async fn hide_foreign(session: &Session, page: &mut Vec<LeaseState>) -> Result<()> {
     let question = HoldingsQuestion::HoldersOf(page.iter().map(|lease| lease.id).collect());
-    let request = Request::Auth(Box::new(AuthRequest::Holdings(question)));
+    let request = Request::Auth(Box::new(ExtensionRequest::Holdings(question).into()));
     let (_, answer) = session.service.ask(request).await?;
     let Answer::Auth(auth) = &answer else {
         return Err(errors::unexpected(&answer));
     };
-    let AuthAnswer::Holdings(Holdings::Holders(holders)) = &**auth else {
+    let Ok(ExtensionAnswer::Holdings(Holdings::Holders(holders))) = ExtensionAnswer::of(auth.clone()) else {
         return Err(errors::unexpected(&answer));
     };
     let mut holders = holders.iter();

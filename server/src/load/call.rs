@@ -1,6 +1,7 @@
 //! Client, kind and key of a call, and the size of its answer.
 
 use bytes::Bytes;
+use raftkv_protocol::internal::{Part, decode_inner};
 use raftkv_protocol::{
     Answer, Command, Failure, HistorySubject, KeyValue, Keys, Load, Op, OpResult, Record, Request, Txn,
     decode_command,
@@ -139,18 +140,18 @@ impl<'a> Described<'a> {
 
 /// The name of a command, its key, and whether it is costly.
 fn describe_command(encoded: &[u8]) -> (&'static str, Option<&[u8]>, bool) {
-    match decode_command(encoded) {
+    let command = decode_inner(encoded);
+    match &command {
         Ok(Command::Put { key, .. }) => ("put", Some(key), false),
         Ok(Command::Delete { key, .. }) => ("delete", Some(key), false),
-        Ok(Command::Once { command, .. }) => describe_command(command),
-        Ok(Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. }) => {
+        Ok(whole @ (Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. })) => {
             // The etcd API, and options such as a lease, turn a single write into a transaction.
             let name = match (&txn.compare[..], &txn.then[..], &txn.otherwise[..]) {
                 ([], [Op::Put { .. } | Op::Update { .. }], []) => "put",
                 ([], [Op::Delete { .. }], []) => "delete",
                 _ => "txn",
             };
-            match main_keys(&txn) {
+            match main_keys(whole) {
                 Some(Keys::One(key)) => (name, Some(key), false),
                 Some(Keys::Range { from, .. }) => (name, Some(from), true),
                 None => (name, None, false),
@@ -171,14 +172,22 @@ fn describe_command(encoded: &[u8]) -> (&'static str, Option<&[u8]>, bool) {
 }
 
 /// The first range of a transaction, because ranges cost the most, or else its first key.
-fn main_keys<'a>(txn: &Txn<'a>) -> Option<Keys<'a>> {
-    let of_ops = txn.then.iter().chain(&txn.otherwise).filter_map(|op| match *op {
-        Op::Put { key, .. } | Op::Update { key, .. } | Op::Increment { key, .. } => Some(Keys::One(key)),
-        Op::Delete { keys, .. } | Op::Get { keys, .. } | Op::Select { keys, .. } => Some(keys),
-        Op::Txn(nested) => main_keys(&Txn::decode(nested).ok()?),
+fn main_keys<'a>(txn: &Command<'a>) -> Option<Keys<'a>> {
+    let mut main = None;
+    txn.walk(|part| {
+        let keys = match part {
+            Part::Compare(compare) => Some(compare.keys),
+            Part::Op(op) => op.keys(),
+            _ => None,
+        };
+        if matches!(
+            (main, keys),
+            (None, _) | (Some(Keys::One(_)), Some(Keys::Range { .. }))
+        ) {
+            main = keys;
+        }
     });
-    let all = txn.compare.iter().map(|compare| compare.keys).chain(of_ops);
-    all.min_by_key(|keys| matches!(keys, Keys::One(_)))
+    main
 }
 
 /// The keys and bytes of an answer, or its failure.

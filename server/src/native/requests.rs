@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::internal::peek_request;
+use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
     MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request,
@@ -231,7 +232,10 @@ impl<'a> Reader<'a> {
             let _ = login.use_token();
         }
         let admitted = match (request.request, login.as_deref()) {
-            (Ok(Request::Auth(auth)), login) if login.is_some() || matches!(*auth, AuthRequest::Top(_)) => {
+            (Ok(Request::Auth(auth)), login)
+                if login.is_some()
+                    || matches!(ExtensionRequest::of(&auth), Some(ExtensionRequest::Top(_))) =>
+            {
                 self.manage(login.cloned(), id, *auth, timeout);
                 return true;
             }
@@ -317,26 +321,26 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Without a `login` it is the request of another node for the load.
 fn crowded() -> Failure {
     Failure::new(ErrorCode::Overloaded, Crowded.to_string())
 }
 
+/// Without a `login` it is the request of another node for the load.
 async fn managed(
     node: &NodeHandle,
     login: Option<Login>,
     request: AuthRequest,
     timeout: Duration,
 ) -> Result<(Header, AuthAnswer), Failure> {
-    match (request, login) {
-        (AuthRequest::Top(grouping), login) => {
+    match (ExtensionRequest::of(&request), login) {
+        (Some(ExtensionRequest::Top(grouping)), login) => {
             let guard = login
                 .map(|login| Admitted::administrator(login.grants()))
                 .transpose()?;
             let (header, top) = node.top(grouping, guard, LONGEST_TIMEOUT).await?;
-            Ok((header, AuthAnswer::Top(Box::new(top))))
+            Ok((header, ExtensionAnswer::Top(Box::new(top)).into()))
         }
-        (request, Some(login)) => login.manage(&node.with_timeout(timeout), request).await,
+        (_, Some(login)) => login.manage(&node.with_timeout(timeout), request).await,
         (_, None) => unreachable!("nodes ask only for the load"),
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 
 use futures_util::future::join_all;
+use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, Grouping, Hello, Member, Request, Speaker, TOP, TOP_SAMPLE, Top,
 };
@@ -44,9 +45,9 @@ async fn ask(context: &NodeContext, member: &Member, grouping: Grouping) -> io::
             "its release is too old to count calls; upgrade it",
         ));
     }
-    let request = Request::Auth(Box::new(AuthRequest::Top(grouping)));
+    let request = Request::Auth(Box::new(ExtensionRequest::Top(grouping).into()));
     if let Answer::Auth(answer) = call.ask(&request).await?
-        && let AuthAnswer::Top(top) = *answer
+        && let Ok(ExtensionAnswer::Top(top)) = ExtensionAnswer::of(answer)
     {
         return Ok(*top);
     }

@@ -3,6 +3,7 @@
 
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::internal::Placement;
+use raftkv_protocol::internal::{ExtensionCommand, decode_inner};
 use raftkv_protocol::{
     AuthCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
     LimitScope, MemberCommand, NodeName, Password, Permission, PermissionKind, Promotion, ROOT, Request,
@@ -86,12 +87,16 @@ impl Action {
 }
 
 fn of_command(command: &[u8]) -> Option<Action> {
-    match decode_command(command).ok()? {
-        Command::Auth(change) => Some(of_users(&change)),
+    match decode_inner(command).ok()? {
+        Command::Auth(change) => Some(match ExtensionCommand::of(&change) {
+            Some(ExtensionCommand::ExpectArchive(true)) => Action::new("expect archive"),
+            Some(ExtensionCommand::ExpectArchive(false)) => Action::new("forget archive"),
+            Some(ExtensionCommand::Forget(_)) => Action::new("drop idempotency keys"),
+            None => of_users(&change),
+        }),
         Command::Compact { oldest } | Command::KeepHistoryFrom { oldest } => {
             Some(Action::new("compact history").with(format!("before revision {oldest}")))
         }
-        Command::Once { command, .. } => of_command(command),
         _ => None,
     }
 }
@@ -130,9 +135,6 @@ fn of_users(change: &AuthCommand) -> Action {
             Action::of_limit("set limit", &limit.scope).with(limit.rates() + &time.unwrap_or_default())
         }
         AuthCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
-        AuthCommand::ExpectArchive(true) => Action::new("expect archive"),
-        AuthCommand::ExpectArchive(false) => Action::new("forget archive"),
-        AuthCommand::Forget(_) => Action::new("drop idempotency keys"),
         _ => Action::new("change users"),
     }
 }

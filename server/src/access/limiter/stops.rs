@@ -1,5 +1,6 @@
 //! Limits with the rate 0. They also refuse requests that no rate counts, and end open streams.
 
+use raftkv_protocol::internal::Part;
 use raftkv_protocol::{Command, KeySpan, LeaseId, LimitScope, Owner, RateLimit, Request, decode_command};
 
 use super::super::Users;
@@ -50,13 +51,20 @@ pub(super) fn touches_data(request: &Request, client: &Client, users: &Users) ->
 }
 
 fn changes_data(command: &[u8], client: &Client, users: &Users) -> bool {
-    match decode_command(command) {
-        Ok(Command::Compact { .. } | Command::KeepHistoryFrom { .. } | Command::Replay(_)) => true,
-        Ok(Command::Once { command, .. }) => changes_data(command, client, users),
-        Ok(Command::RevokeLease { id }) => has_foreign_lease(&[id], client, users),
-        Ok(Command::RenewLeases { ids }) => has_foreign_lease(&ids, client, users),
-        _ => false,
-    }
+    let Ok(command) = decode_command(command) else {
+        return false;
+    };
+    let mut changes = false;
+    command.walk(|part| {
+        changes |= match part {
+            Part::AnyData => true,
+            Part::Leases(ids) => has_foreign_lease(ids, client, users),
+            // The rates count these.
+            Part::Key(_) | Part::Txn | Part::Compare(_) | Part::Op(_) | Part::NewLease(_) => false,
+            Part::NewSession | Part::Session(_) | Part::Administration => false,
+        };
+    });
+    changes
 }
 
 /// Returns whether one of the leases is charged to another client.

@@ -1,6 +1,7 @@
 //! Passes requests to the parts that serve them, and ends them if this node must not serve.
 
 use raftkv_protocol::archive::ArchiveRequest;
+use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request,
     RosterRequest, ScrubCommand,
@@ -128,13 +129,13 @@ impl Formed {
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
             Request::Auth(auth) => {
-                let response = match &*auth {
+                let response = match ExtensionRequest::of(&auth) {
                     // The sender has waited for the acknowledged writes.
-                    AuthRequest::Holdings(question) => {
-                        let answer = AuthAnswer::Holdings(self.core.store.holdings(question));
+                    Some(ExtensionRequest::Holdings(question)) => {
+                        let answer = ExtensionAnswer::Holdings(self.core.store.holdings(&question)).into();
                         self.core.respond(Ok(Answer::Auth(Box::new(answer))))
                     }
-                    _ => {
+                    Some(ExtensionRequest::Top(_)) | None => {
                         let message =
                             "requests about users are served by the node that the client is connected to";
                         self.core.refusal(ErrorCode::BadRequest, message)

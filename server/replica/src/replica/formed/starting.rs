@@ -12,6 +12,7 @@
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 
+use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{Command, ErrorCode, ROOT, Request, ScrubCommand, WatchStart, decode_command};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Fetch, FetchPurpose, Index, Time};
@@ -242,13 +243,7 @@ fn examine_after(core: &Core, index: Index, out: &mut Outbox) -> Knowledge {
 }
 
 fn changes_users(entry: &Entry) -> bool {
-    fn is_change(encoded: &[u8]) -> bool {
-        match decode_command(encoded) {
-            Ok(Command::Once { command, .. }) => is_change(command),
-            command => matches!(command, Ok(Command::Auth(_))),
-        }
-    }
-    entry.kind == EntryKind::Command && is_change(&entry.payload)
+    entry.kind == EntryKind::Command && matches!(decode_inner(&entry.payload), Ok(Command::Auth(_)))
 }
 
 /// The condition of a request; `None`: the log or a leader decides about it, or it shows nothing stored.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, ChangesRequest, MAX_ARCHIVED_LEASES, Moment, Source};
+use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     Answer, AuthCommand, BackupPiece, CheckedCommand, ClusterId, ClusterVersion, ErrorCode, Failure,
@@ -128,7 +129,10 @@ impl Core {
         self.archive_report = Some((now, Duration::from_micros(lag_us)));
         if self.raft.role() == RoleName::Leader && self.has_forgotten_archive() {
             // If the proposal is refused or lost, the next report repeats it.
-            let _ = self.propose_own(now, &CheckedCommand::auth(AuthCommand::ExpectArchive(true)));
+            let _ = self.propose_own(
+                now,
+                &CheckedCommand::auth(ExtensionCommand::ExpectArchive(true).into()),
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! Keeps the stored answers within their budget (R130). No request is refused for them, because a
 //! delete must work on a full disk, so they are dropped through the log instead.
 
+use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::Forgetting;
 use raftkv_protocol::{AuthCommand, CheckedCommand, ClusterVersion};
 use raftkv_raft::{EntryId, RoleName, Time};
@@ -27,7 +28,7 @@ impl AnswerLimits {
             return;
         }
         // If the proposal is refused, the next poll repeats it.
-        let forget = CheckedCommand::auth(AuthCommand::Forget(Forgetting::Beyond(most_bytes)));
+        let forget = CheckedCommand::auth(ExtensionCommand::Forget(Forgetting::Beyond(most_bytes)).into());
         if core.propose_own(now, &forget).is_ok() {
             self.0 = Some(core.raft.last());
         }

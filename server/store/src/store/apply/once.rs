@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::ExtensionAnswer;
 use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
 use raftkv_protocol::{Answer, AuthAnswer, Command, ErrorCode, Owner, Txn, decode_command};
 use raftkv_raft::Entry;
@@ -95,10 +96,8 @@ impl Store {
             }
         };
         let keys = before - self.tables.batches.key_count();
-        Answer::Auth(Box::new(AuthAnswer::Holdings(Holdings::Forgotten {
-            keys,
-            has_more,
-        })))
+        let answer = ExtensionAnswer::Holdings(Holdings::Forgotten { keys, has_more });
+        Answer::Auth(Box::new(answer.into()))
     }
 
     /// Approximate disk space of the receipts, and of the results of sessions, in bytes.

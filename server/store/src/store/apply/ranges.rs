@@ -12,6 +12,7 @@
 //! the same transactions.
 
 use bytes::Bytes;
+use raftkv_protocol::internal::{Part, decode_inner};
 use raftkv_protocol::{Command, ErrorCode, Failure, KeySpan, Keys, Op, Txn, decode_command};
 use raftkv_raft::{Entry, Index};
 
@@ -265,27 +266,19 @@ pub struct Rewritten {
 
 impl Rewritten {
     pub fn by(command: &[u8]) -> Rewritten {
-        fn add(txn: &Txn<'_>, deleted: &mut Vec<KeySpan>, kept: &mut Vec<KeyRange>) {
-            for op in txn.then.iter().chain(&txn.otherwise) {
-                match *op {
-                    Op::Delete {
-                        keys: Keys::Range { from, to },
-                        ..
-                    } => deleted.push(KeySpan {
-                        from: Bytes::copy_from_slice(from),
-                        to: to.map(Bytes::copy_from_slice),
-                    }),
-                    Op::Update { key, value: None, .. } => kept.push(KeyRange::key(key)),
-                    Op::Txn(encoded) => add(&nested(encoded), deleted, kept),
-                    _ => {}
-                }
-            }
-        }
         let (mut deleted, mut kept) = (Vec::new(), Vec::new());
-        match decode_command(command) {
-            Ok(Command::Once { command, .. }) => return Rewritten::by(command),
-            Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) => add(&txn, &mut deleted, &mut kept),
-            _ => {}
+        if let Ok(txn @ (Command::Txn(_) | Command::EtcdTxn(_))) = decode_inner(command) {
+            txn.walk(|part| match part {
+                Part::Op(&Op::Delete {
+                    keys: Keys::Range { from, to },
+                    ..
+                }) => deleted.push(KeySpan {
+                    from: Bytes::copy_from_slice(from),
+                    to: to.map(Bytes::copy_from_slice),
+                }),
+                Part::Op(&Op::Update { key, value: None, .. }) => kept.push(KeyRange::key(key)),
+                _ => {}
+            });
         }
         let deleted = KeySpan::joined(deleted).into_iter().map(KeyRange::from).collect();
         Rewritten { deleted, kept }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Part;
 use raftkv_protocol::{
     Command, Condition, KeySpan, Keys, LeaseId, Lifetime, Op, Previous, Replay, Revision, Test, Txn,
     decode_command,
@@ -282,43 +283,20 @@ pub(super) fn inner<'c, 'a>(command: &'c Command<'a>) -> Cow<'c, Command<'a>> {
 
 /// Calls `tell` for all keys that the command can write, whichever branch it takes. Those of leases are left out.
 fn tell_writes(command: &Command<'_>, tell: &mut dyn FnMut(Keys<'_>)) {
-    match command {
-        Command::Put { key, .. } | Command::Delete { key, .. } => tell(Keys::One(key)),
-        Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => {
-            tell_writes_of_txn(txn, tell)
-        }
-        Command::Once { .. } => tell_writes(&inner(command), tell),
-        Command::Replay(Replay::Changes { changes, .. }) => {
-            changes.iter().for_each(|change| tell(Keys::One(change.key)));
-        }
-        Command::Replay(Replay::Parts { .. }) => tell(Keys::Range { from: &[], to: None }),
-        Command::Replay(_)
-        | Command::Tick
-        | Command::Auth(_)
-        | Command::WallTime { .. }
-        | Command::Authors { .. }
-        | Command::KeepHistoryFrom { .. }
-        | Command::Compact { .. }
-        | Command::GrantLease { .. }
-        | Command::RenewLeases { .. }
-        | Command::RevokeLease { .. }
-        | Command::OpenSession { .. }
-        | Command::OpenSessionAs { .. }
-        | Command::RenewSession { .. }
-        | Command::CloseSession { .. }
-        | Command::Scrub { .. } => {}
-    }
-}
-
-fn tell_writes_of_txn(txn: &Txn<'_>, tell: &mut dyn FnMut(Keys<'_>)) {
-    for op in txn.then.iter().chain(&txn.otherwise) {
-        match op {
-            Op::Put { key, .. } | Op::Increment { key, .. } | Op::Update { key, .. } => tell(Keys::One(key)),
-            Op::Delete { keys, .. } => tell(*keys),
-            Op::Get { .. } | Op::Select { .. } => {}
-            Op::Txn(nested) => tell_writes_of_txn(&Txn::decode(nested).expect("an entry was checked"), tell),
-        }
-    }
+    command.walk(|part| match part {
+        Part::Key(key) => tell(Keys::One(key)),
+        Part::Op(Op::Get { .. } | Op::Select { .. }) => {}
+        Part::Op(op) => op.keys().into_iter().for_each(&mut *tell),
+        Part::AnyData => match &*inner(command) {
+            Command::Replay(Replay::Changes { changes, .. }) => {
+                changes.iter().for_each(|change| tell(Keys::One(change.key)));
+            }
+            Command::Replay(Replay::Parts { .. }) => tell(Keys::Range { from: &[], to: None }),
+            _ => {}
+        },
+        Part::Txn | Part::Compare(_) | Part::NewLease(_) | Part::Leases(_) => {}
+        Part::NewSession | Part::Session(_) | Part::Administration => {}
+    });
 }
 
 fn span_of(keys: Keys<'_>) -> KeySpan {

@@ -27,12 +27,12 @@
 //! |---|---|
 //! | `store/tables/NAME.rs` | the table: `impl Table`, and what the command does |
 //! | `store/records/rows.rs`, `store/tables/mod.rs` | its key space; its line in the list, for restart, snapshot and backup |
-//! | `protocol/src/command.rs`, `effort.rs` | the command, its checks and its cluster version; its work |
-//! | `store/apply/needs.rs`, `store/apply/execute.rs` | the records that it reads; the call |
+//! | `protocol/src/internal/extensions.rs` | a variant of `ExtensionCommand`, with its cluster version |
+//! | `protocol/src/command/walk.rs` | what it touches, which decides about permissions and rate limits |
+//! | `store/apply/execute.rs`, `store/apply/needs.rs` | the call; the records that it reads, if any |
 //! | `store/effects.rs` | its number in the state hash |
-//! | `access/admission.rs` | the right to send it |
-//! | `protocol/src/used_leases.rs`, `store/tables/auth/guards.rs` | only if it names leases, or it is a command of the leader |
-//! | `protocol/src/request.rs`, `wire/client.rs`, `store/tables/outcome.rs` | only for a new kind of answer |
+//! | `access/audit/actions.rs` | its line in the audit trail |
+//! | `extensions.rs`, `store/tables/outcome.rs` | only for a new kind of answer: a variant of `ExtensionAnswer` |
 //!
 //! Each interface that offers the command adds its own files, and the simulator its model.
 

@@ -1,5 +1,6 @@
 //! Refusals of writes for lack of disk space (R104). `surveys.rs` has those for the deletes of ranges.
 
+use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{Command, ErrorCode, decode_command};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
@@ -107,10 +108,7 @@ fn refuse_large_deletes(core: &Core, batch: &mut Vec<WaitingWrite>, out: &mut Ou
 }
 
 fn is_transaction(encoded: &[u8]) -> bool {
-    match decode_command(encoded) {
-        Ok(Command::Once { command, .. }) => is_transaction(command),
-        command => matches!(command, Ok(Command::Txn(_) | Command::EtcdTxn(_))),
-    }
+    matches!(decode_inner(encoded), Ok(Command::Txn(_) | Command::EtcdTxn(_)))
 }
 
 /// Refuses the puts with a lease whose end would not fit on a full disk.

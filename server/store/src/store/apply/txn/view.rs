@@ -9,6 +9,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{
     Command, Dialect, ErrorCode, Failure, LeaseId, Lifetime, Op, Revision, Spans, Txn, decode_command,
     key_after,
@@ -125,10 +126,9 @@ impl Unplanned {
 
 /// The transaction of a command. An import is none: it gives each key a revision, so it has to list them all.
 fn txn_in(command: &[u8]) -> Option<(Txn<'_>, Dialect)> {
-    match decode_command(command).ok()? {
+    match decode_inner(command).ok()? {
         Command::Txn(txn) => Some((txn, Dialect::Native)),
         Command::EtcdTxn(txn) => Some((txn, Dialect::Etcd)),
-        Command::Once { command, .. } => txn_in(command),
         _ => None,
     }
 }

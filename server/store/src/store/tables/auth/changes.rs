@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
     AuthCommand, AuthError, AuthImport, MAX_AUTH_NAME_BYTES, Owner, Password, Permission, PermissionKind,
     ROOT, SigningKey, StoredToken,
@@ -120,14 +121,16 @@ impl Draft<'_> {
                 .state
                 .limits_without(scope)
                 .map(|limits| self.put_limits(limits)),
-            AuthCommand::ExpectArchive(expects) => {
-                if std::mem::replace(&mut self.state.expects_archive, *expects) != *expects {
+            other => {
+                let Some(ExtensionCommand::ExpectArchive(expects)) = ExtensionCommand::of(other) else {
+                    unreachable!("the state machine knows all commands of its build");
+                };
+                if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
                     let Row { key, value } = self.state.archive_row();
                     self.rows.insert(key, value);
                 }
                 Ok(())
             }
-            _ => unreachable!("the state machine knows all commands of its build"),
         }
     }
 
