@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{ErrorCode, Failure, RejectionCode};
 use raftkv_tls::token::{MAX_TOKEN_BYTES, Token, TokenError};
 
@@ -20,13 +21,9 @@ pub(crate) const TOKEN_FILE_VARIABLE: &str = "KVCTL_TOKEN_FILE";
 /// Maximum number of bytes that are read from a token file: the longest token with some white space.
 const READ_BYTES: u64 = 4 * MAX_TOKEN_BYTES as u64;
 
-/// Ends the message of a refusal if the token is from a file. A [`Failure`] has no field that could tell such a
-/// refusal from a missing permission.
-const FILE_ADVICE: &str = "; the token file is read again for each new connection";
-
 /// Reports whether a new token in the token file would end this failure. Work that has begun then keeps trying.
 pub(crate) fn awaits_new_token(failure: &Failure) -> bool {
-    failure.code == ErrorCode::PermissionDenied && failure.message.ends_with(FILE_ADVICE)
+    Reason::of(failure) == Some(Reason::TokenFromFile)
 }
 
 /// Configured origin of a token.
@@ -96,7 +93,7 @@ impl TokenSource {
                 if !self.is_refused.swap(true, Ordering::Relaxed) {
                     tracing::warn!(file = %file.display(), cause = %rejection.message, "the token is refused");
                 }
-                rejection.message.push_str(FILE_ADVICE);
+                rejection.message.push_str(Reason::TokenFromFile.text());
             }
             (Err(_), _) => {}
         }

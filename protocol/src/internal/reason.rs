@@ -1,7 +1,7 @@
 //! Causes that code must tell apart although they have no [`ErrorCode`] of their own.
 //!
-//! A released [`Failure`] or status has no field for such a cause, so the beginning of its message carries it. Only
-//! this file writes and reads these messages. Nodes and clients of other releases read them too, so
+//! A released [`Failure`] or status has no field for such a cause, so its message carries it, mostly at the beginning.
+//! Only this file looks into messages; a new cause is a new variant here. Nodes and clients of other releases read them too, so
 //! `tests/wire/reasons.rs` pins them.
 
 use crate::{ClusterVersion, ErrorCode, Failure, RateLimit};
@@ -27,10 +27,16 @@ pub enum Reason {
     NoRoom,
     /// The node is fenced: it keeps its files, and neither votes nor serves until an operator acts.
     Fenced,
+    /// The node is suspended, because another one runs on the same data. It has the name and the role of that member.
+    CopiedDirectory,
+    /// A token from a file was refused. The client library adds this remark, because a new token may arrive there.
+    TokenFromFile,
+    /// The stored cause of a damage is `EIO`.
+    ReadError,
 }
 
 impl Reason {
-    /// The message. If it has variable parts, this is its beginning, and a function below completes it.
+    /// The message. If it has variable parts, this is the fixed part by which it is recognised.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
@@ -50,13 +56,26 @@ impl Reason {
             Reason::Backlog => "it has a backlog",
             Reason::NoRoom => "it does not fit on the disk",
             Reason::Fenced => "this node is fenced",
+            Reason::CopiedDirectory => "one data directory is a copy of the other",
+            Reason::TokenFromFile => "; the token file is read again for each new connection",
+            Reason::ReadError => "(os error 5)",
         }
     }
 
     /// Returns whether a text outside of a [`Failure`] states this reason.
     #[must_use]
     pub fn is_stated_by(self, text: &str) -> bool {
-        text.starts_with(self.text())
+        match self {
+            Reason::CopiedDirectory | Reason::ReadError => text.contains(self.text()),
+            Reason::TokenFromFile => text.ends_with(self.text()),
+            _ => text.starts_with(self.text()),
+        }
+    }
+
+    /// Returns whether the stored cause of a damage names this file.
+    #[must_use]
+    pub fn names_file(cause: &str, file: &str) -> bool {
+        cause.contains(&format!("{file} "))
     }
 
     /// The reason of a failure, which can come from any release; `None`: only its code matters.
@@ -66,6 +85,7 @@ impl Reason {
             ErrorCode::NotServing => &[Reason::OutdatedRights],
             ErrorCode::BadRequest => &[Reason::WrittenTwice],
             ErrorCode::Overloaded => &[Reason::RateLimit, Reason::WatchLimit],
+            ErrorCode::PermissionDenied => &[Reason::TokenFromFile],
             _ => &[],
         };
         // The code of these depends on the request.

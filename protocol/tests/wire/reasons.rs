@@ -71,3 +71,22 @@ fn a_similar_failure_has_no_reason() {
         assert_eq!(Reason::of(&Failure::new(code, message)), None, "{message}");
     }
 }
+
+#[test]
+fn some_causes_stand_within_a_message() {
+    let copy =
+        "the server at a:1 has this node's identity, so one data directory is a copy of the other: stop it";
+    let read_error = "reading 7.values: Input/output error (os error 5)";
+    assert!(Reason::CopiedDirectory.is_stated_by(copy) && !Reason::CopiedDirectory.is_stated_by(DAMAGED));
+    assert!(Reason::ReadError.is_stated_by(read_error) && !Reason::ReadError.is_stated_by("(os error 50)"));
+    assert!(
+        Reason::names_file("7.values is damaged", "7.values")
+            && !Reason::names_file("7.values is damaged", "7")
+    );
+    let refusal = |message: String| Reason::of(&Failure::new(ErrorCode::PermissionDenied, message));
+    assert_eq!(
+        refusal(format!("no{}", Reason::TokenFromFile.text())),
+        Some(Reason::TokenFromFile)
+    );
+    assert_eq!(refusal("no".to_owned()), None);
+}

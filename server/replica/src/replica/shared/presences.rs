@@ -3,12 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, Introduction, NodeId};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::members::is_only_voter;
 use crate::membership::Membership;
 use crate::replica::types::fence::Fence;
+
+/// `kvctl status` recognises a copy by these words.
+const COPIED: &str = Reason::CopiedDirectory.text();
 
 /// Maximum number of remembered addresses, which exceeds the size of any cluster.
 pub(crate) const MAX_ADDRESSES: usize = 256;
@@ -196,13 +200,12 @@ impl Presences {
                     .to_owned(),
             ),
             Part::Copy { original } => Some(format!(
-                "the server at {original} has this node's identity, so one data directory is a copy of the other: stop \
+                "the server at {original} has this node's identity, so {COPIED}: stop \
                  this server, and start new nodes with an empty --data-dir. If that server is lost, move this \
                  directory away, start this node with --join, and run `kvctl member replace` with its name"
             )),
             Part::Duplicate { address, .. } => Some(format!(
-                "another server has used this node's identity at {address}, so one data directory is a copy of the \
-                 other: stop one of the two, and start new nodes with an empty --data-dir. If that server has ended and this \
+                "another server has used this node's identity at {address}, so {COPIED}: stop one of the two, and start new nodes with an empty --data-dir. If that server has ended and this \
                  directory has its latest data, restart the other members one by one, and then this node"
             )),
             Part::Removed => Some(

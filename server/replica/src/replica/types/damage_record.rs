@@ -1,6 +1,7 @@
 //! What a data directory remembers about damage to its state.
 
 use crate::store::StoreNumber;
+use raftkv_protocol::internal::Reason;
 
 /// Maximum number of repairs within a day. More damage suggests a failing disk.
 pub(crate) const MOST_REPAIRS: usize = 3;
@@ -23,7 +24,7 @@ impl DamageRecord {
     /// Returns whether the latest damage was `EIO`. An outage of network storage gives that too, so it says nothing
     /// about the disk. The stored record has only the text.
     pub(crate) fn is_read_error(&self) -> bool {
-        self.cause.contains("(os error 5)")
+        Reason::ReadError.is_stated_by(&self.cause)
     }
 
     /// Chooses the number of the empty store that takes the place of one that cannot be opened. `current` is the

@@ -274,7 +274,7 @@ fn members(found: &[Found]) -> BTreeMap<String, Member> {
 /// reason tells.
 fn is_copy(status: &NodeStatus) -> bool {
     let reason = status.not_ready_because.as_deref().unwrap_or_default();
-    !status.ready && reason.contains("is a copy of the other")
+    !status.ready && Reason::CopiedDirectory.is_stated_by(reason)
 }
 
 fn is_fenced(status: &NodeStatus) -> bool {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::key_after;
 
 use super::value_files::{FILE_STATES, FileState, Pointer, ValueDirectory, ValueFile, inconsistent};
@@ -114,8 +115,9 @@ pub(in crate::store::base) trait Version {
 
     /// See [`BaseView::damaged_values`](crate::store::base::BaseView::damaged_values).
     fn damaged_values(&self, cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
-        let is_named =
-            |file: &ValueFile<Self::Folder>| cause.is_none_or(|cause| cause.contains(&(file.name() + " ")));
+        let is_named = |file: &ValueFile<Self::Folder>| {
+            cause.is_none_or(|cause| Reason::names_file(cause, &file.name()))
+        };
         let mut files = BTreeMap::new();
         for (number, (file, state)) in self.value_files().iter().filter(|(_, (file, _))| is_named(file)) {
             file.check(state)?;
