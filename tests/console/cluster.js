@@ -140,13 +140,16 @@ export default () => {
     const node = await sharedNode();
     const status = await node.call('GET', '/status');
     const json = { ...status, cluster_version: 1, highest_cluster_version: 2, warnings: ['line 3 is doubtful'] };
+    json.preferred_leaders = ['node1'];
     const ui = await open(test, node, 'cluster');
     await ui.page.route('**/status', route => route.fulfill({ json }));
-    await ui.sees('Cluster version 1 Highest cluster version 2');
+    await ui.sees('Cluster version 1 Highest cluster version 2 Preferred leaders node1');
     await ui.sees(/kvctl cluster-version raise.*node1: line 3 is doubtful/, ui.role('status', 'Warnings'));
     json.cluster_version = 2;
     await ui.sees('Cluster version 2');
     assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /raise/);
+    await ui.page.getByText('Full status of this node').click();
+    await ui.sees('"preferred_leaders"');
   });
 
   it('repairs are shown while they run, after they have stopped, and for a day after their end', async test => {

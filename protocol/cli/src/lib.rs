@@ -2,6 +2,8 @@
 
 mod help;
 mod password;
+mod status;
 
 pub use help::HelpLayout;
 pub use password::password_doubt;
+pub use status::{MemberDocument, RepairDocument, StatusDocument, lag_seconds};

@@ -88,18 +88,23 @@ function storeFacts() {
     'Cluster id': self.cluster_id ?? '–',
     'Cluster version': self.cluster_version,
     'Highest cluster version': self.highest_cluster_version,
+    'Preferred leaders': self.preferred_leaders?.join(', '),
   });
 }
 
 export function clusterView(_, signal) {
   const notices = h('div.stack', { role: 'status', 'aria-label': 'Warnings' });
   const content = h('div.stack', empty('Loading…'));
+  // The whole document, so that a new field needs no change here. It is outside of `content`, and therefore stays open.
+  const status = h('pre');
+  const details = h('details.card.padded', h('summary', 'Full status of this node'), status);
   onCluster(signal, () => {
     if (!cluster.self) return;
+    if (details.open || !status.textContent) status.textContent = JSON.stringify(cluster.self, null, 2);
     update(notices, [...warnings(cluster)].map(warning =>
       h(`div.notice.${warning.kind}`, h('strong', prose(warning.text)),
         h('p', warning.advice, ' ', command(warning.command)))));
     update(content, tiles(), h('div.card', memberTable()), h('div.card.padded', storeFacts()));
   });
-  return [title('Cluster'), notices, content];
+  return [title('Cluster'), notices, content, details];
 }

@@ -69,58 +69,13 @@ pub(super) fn deleted(header: &Header, key: &[u8], mut written: Written, previou
     json_within(header, &body, room)
 }
 
-pub(super) fn status(header: &Header, status: &Status, info: NodeInfo) -> Response {
-    let repairs = info.repairs.iter().map(|repair| documents::Repair {
-        kind: repair.kind.name(),
-        step: repair.step.name(),
-        cause: &repair.cause,
-        copied_bytes: repair.copied_bytes,
-        obstacle: repair.obstacle.as_deref(),
-    });
-    let document = documents::Status {
-        warnings: Some(info.warnings),
-        repairs: (repairs.len() > 0).then(|| repairs.collect()),
-        cluster_version: info.cluster_version.map(|version| version.0.into()),
-        highest_cluster_version: Some(info.highest_cluster_version.0.into()),
-        ..status_document(status)
-    };
-    json(header, &document)
-}
-
-pub(super) fn status_document(status: &Status) -> documents::Status<'_> {
-    documents::Status {
-        id: &status.name,
-        role: Word(status.role),
-        leader: Nullable(status.leader.as_ref()),
-        term: status.term,
-        commit_index: status.commit_index,
-        applied_index: status.applied_index,
-        revision: status.revision.0,
-        cluster_id: Nullable(status.cluster.map(Text)),
-        version: &status.version,
-        ready: status.ready,
-        not_ready_because: status.not_ready_because.as_deref().filter(|_| !status.ready),
-        warnings: None,
-        repairs: None,
-        cluster_version: None,
-        highest_cluster_version: None,
-        members: member_list(&status.members),
-    }
+pub(super) fn status(header: &Header, status: &Status, info: &NodeInfo) -> Response {
+    json(header, &documents::Status::new(status, Some(info)))
 }
 
 pub(super) fn members(header: &Header, members: &[Member]) -> Response {
-    let members = member_list(members);
+    let members = members.iter().map(documents::Member::new).collect();
     json(header, &documents::Members { members })
-}
-
-fn member_list(members: &[Member]) -> Vec<documents::Member<'_>> {
-    let members = members.iter().map(|member| documents::Member {
-        id: &member.name,
-        address: &member.address,
-        http: Nullable(member.http.as_ref()),
-        voter: member.voter,
-    });
-    members.collect()
 }
 
 /// Adds header fields with the method of a read and the state that was read.

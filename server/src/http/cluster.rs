@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use super::answer;
 use super::api::{Api, Outcome, Shared};
-use super::documents::{Cluster, ClusterMember, Nullable};
+use super::documents::{self, Cluster, ClusterMember, Nullable};
 use super::query::Query;
 use crate::transport::survey;
 
@@ -100,7 +100,7 @@ impl Report {
             address: &self.member.address,
             http: Nullable(self.member.http.as_ref()),
             voter: self.member.voter,
-            status: status.map(answer::status_document),
+            status: status.map(|status| documents::Status::new(status, None)),
             warning: ready.and_then(|status| status.not_ready_because.as_deref()),
             metrics: self.metrics.as_deref().ok(),
             error: error.map(String::as_str),

@@ -84,7 +84,7 @@ pub(super) async fn delete_key(Extension(api): Shared, request: HttpRequest) -> 
 pub(super) async fn status(Extension(api): Shared) -> Outcome {
     let (header, status) = api.status().await?;
     match api.ask(Request::NodeInfo).await? {
-        (_, Answer::NodeInfo(info)) => Ok(answer::status(&header, &status, info)),
+        (_, Answer::NodeInfo(info)) => Ok(answer::status(&header, &status, &info)),
         (_, other) => Err(unexpected(&other)),
     }
 }

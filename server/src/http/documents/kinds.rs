@@ -233,15 +233,6 @@ pub(in crate::http) trait Words: Copy + PartialEq + 'static {
     const WORDS: [(&'static str, Self); 4];
 }
 
-impl Words for RoleName {
-    const WORDS: [(&'static str, RoleName); 4] = [
-        ("leader", RoleName::Leader),
-        ("follower", RoleName::Follower),
-        ("candidate", RoleName::Candidate),
-        ("learner", RoleName::Learner),
-    ];
-}
-
 impl Words for Relation {
     const WORDS: [(&'static str, Relation); 4] = [
         ("=", Relation::Equal),

@@ -8,6 +8,7 @@
 pub(super) mod history;
 mod kinds;
 pub(super) mod limits;
+mod status;
 pub(super) mod top;
 pub(super) mod users;
 
@@ -24,6 +25,7 @@ use super::number::Seconds;
 use super::txn_body::Nested;
 pub(super) use kinds::{Kind, Nullable, Octets, Schemas, Text, Word, Words, plain, words};
 use kinds::{answer, documents, json_name, request};
+pub(super) use raftkv_cli::{MemberDocument as Member, StatusDocument as Status};
 
 documents! {
     answer Error {
@@ -235,14 +237,8 @@ documents! {
         revision: u64 = "The store's revision after this operation.",
     }
 
-    answer Members<'a> {
-        members: Vec<Member<'a>> = "All members.",
-    }
-    answer Member<'a> {
-        id: &'a NodeName = "The name of the node.",
-        address: &'a Address = "Its address for nodes and native clients.",
-        http: Nullable<&'a Address> = "The address of its HTTP API.",
-        voter: bool = "Whether it votes (voter) or only receives the log (learner).",
+    answer Members {
+        members: Vec<Member> = "All members.",
     }
     request AddMember<'n> {
         name: &'n str = "The name of the node that asks to join.",
@@ -289,32 +285,6 @@ documents! {
             "The range of keys that differs; null: the effects of log entries differ.",
     }
 
-    answer Status<'a> {
-        id: &'a NodeName = "The name of this node.",
-        role: Word<RoleName> = "The role of this node.",
-        leader: Nullable<&'a NodeName> = "The name of the leader, if it is known.",
-        term: u64 = "The term of the Raft group.",
-        commit_index: u64 = "The last log entry that is known to be committed.",
-        applied_index: u64 = "The last log entry that this node has applied.",
-        revision: u64 = "The store's revision after this operation.",
-        cluster_id: Nullable<Text<ClusterId>> = "The id of the cluster.",
-        version: &'a str = "The version of the server.",
-        ready: bool = "Does this node serve requests?",
-        not_ready_because: Option<&'a str> = "Why it does not.",
-        warnings: Option<Vec<String>> = "Only in /status: dangers to the data, and problems of this node's access file.",
-        repairs: Option<Vec<Repair<'a>>> = "Only in /status, after a repair: the latest one of each kind since the start.",
-        cluster_version: Option<u64> = "Only in /status of a member: the version of the cluster.",
-        highest_cluster_version: Option<u64> = "Only in /status: the highest one that this node can apply.",
-        members: Vec<Member<'a>> =
-            "The members as this node knows them. If it is not ready, they may have changed since.",
-    }
-    answer Repair<'a> {
-        kind: &'a str = "The part that is repaired: history, state or rejoin.",
-        step: &'a str = "The present step: waiting, copying, catching_up, done or stopped.",
-        cause: &'a str = "The damage, with the name of its file.",
-        copied_bytes: u64 = "Bytes that were received so far.",
-        obstacle: Option<&'a str> = "The obstacle and its cure, while the repair waits or has stopped.",
-    }
     answer Cluster<'a> {
         time_ms: u64 = "Time at which the members were asked, in milliseconds since 1970.",
         members: Vec<ClusterMember<'a>> = "The members as this node knows them.",
@@ -324,7 +294,7 @@ documents! {
         address: &'a Address = "Its address for nodes and native clients.",
         http: Nullable<&'a Address> = "The address of its HTTP API.",
         voter: bool = "Whether it votes (voter) or only receives the log (learner).",
-        status: Option<Status<'a>> = "Its status, if it has answered.",
+        status: Option<Status> = "Its status, if it has answered.",
         warning: Option<&'a str> = "A problem that it reports although it is ready.",
         metrics: Option<&'a str> = "Its metrics in the Prometheus text format, if its HTTP port has answered.",
         error: Option<&'a str> = "Reason why status or metrics are missing.",

@@ -179,6 +179,37 @@ fn a_switch_and_the_way_back_fail_no_call_and_keep_watches_and_locks() {
 }
 
 #[test]
+fn the_http_status_has_the_fields_of_kvctl() {
+    let sites = Sites::start();
+    ok(sites.kvctl("member prefer n2 n6"));
+    // These describe the call of kvctl, and not the node.
+    let of_kvctl = ["endpoint", "reachable", "in_another_cluster"];
+    let fields = |status: &Value| -> Vec<String> {
+        let all = status.as_object().into_iter().flatten();
+        let given = all.filter(|(_, value)| !value.is_null() && **value != serde_json::json!([]));
+        given
+            .map(|(name, _)| name.clone())
+            .filter(|name| !of_kvctl.contains(&name.as_str()))
+            .collect()
+    };
+    let learner = sites.cluster.node(4);
+    wait_for("the same fields in both", deadline(), || {
+        let http = learner.http().get_path("/status").json();
+        let printed: Value =
+            serde_json::from_str(&sites.kvctl("status --output json").stdout).unwrap_or_default();
+        let mut members = printed["members"].as_array().into_iter().flatten();
+        let kvctl = members
+            .find(|member| member["id"] == learner.name())
+            .unwrap_or(&Value::Null);
+        let is_complete =
+            http["preferred_leaders"] == serde_json::json!(["n2", "n6"]) && http["lag_seconds"].is_number();
+        (is_complete && fields(&http) == fields(kvctl))
+            .then_some(())
+            .ok_or_else(|| format!("{http} {kvctl}"))
+    });
+}
+
+#[test]
 fn the_second_site_shows_its_lag_and_each_recovery_begins_above_the_one_before() {
     let mut sites = Sites::start();
     wait_for("a small lag", deadline(), || {

@@ -5,11 +5,11 @@ mod set;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use raftkv_cli::MemberDocument;
 use raftkv_client::{Address, Client, Error, Force, Member, MemberCommand, NodeName, Promotion, Reservation};
 use serde_json::json;
 
 use self::set::SetMembers;
-use crate::commands::cluster::status::member_json;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::table::{Table, columns};
@@ -217,7 +217,7 @@ fn handed_over(format: Format, leader: Option<&NodeName>, members: &[Member]) ->
             b"leadership was transferred; run kvctl status to see the new leader\n".to_vec()
         }
         (Format::Json, leader) => {
-            let members: Vec<_> = members.iter().map(member_json).collect();
+            let members: Vec<_> = members.iter().map(MemberDocument::new).collect();
             output::document(&json!({ "leader": leader.map(ToString::to_string), "members": members }))
         }
     }
@@ -256,7 +256,7 @@ fn printed(format: Format, members: &[Member], reservations: &[Reservation]) -> 
             table.take()
         }
         Format::Json => {
-            let members: Vec<_> = members.iter().map(member_json).collect();
+            let members: Vec<_> = members.iter().map(MemberDocument::new).collect();
             let mut document = json!({ "members": members });
             if !reservations.is_empty() {
                 document["reservations"] = reservations.iter().map(reservation_json).collect();

@@ -8,6 +8,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
+use raftkv_cli::StatusDocument;
 use raftkv_client::command_line::{endpoint_of, parse_duration};
 use raftkv_client::connection::ConnectionError;
 use raftkv_client::{
@@ -536,47 +537,34 @@ fn json(nodes: &[Found], cluster: Option<ClusterId>) -> Value {
 
 /// Returns the fields of `GET /status`, with the endpoint that answered.
 fn status_json(node: &Found, status: &NodeStatus, cluster: Option<ClusterId>) -> Value {
-    json!({
-        "id": &*status.name.0,
-        "endpoint": node.address,
-        "reachable": true,
-        "role": role(status.role),
-        "leader": status.leader.as_ref().map(ToString::to_string),
-        "term": status.term,
-        "commit_index": status.commit_index,
-        "applied_index": status.applied_index,
-        "revision": status.revision.0,
-        "cluster_id": status.cluster.map(|cluster| cluster.to_string()),
-        "in_another_cluster": is_of_another(status, cluster),
-        "version": status.version,
-        "cluster_version": node.info.as_ref().and_then(|info| info.cluster_version),
-        "highest_cluster_version": node.info.as_ref().map(|info| info.highest_cluster_version),
-        "warnings": node.warnings(),
-        "repairs": node.repairs().iter().map(repair_json).collect::<Vec<_>>(),
-        "ready": status.ready,
-        "not_ready_because": status.not_ready_because.as_ref().filter(|_| !status.ready),
-        "hindrance": status.not_ready_because.as_ref().filter(|_| status.ready),
-        "members": status.members.iter().map(member_json).collect::<Vec<_>>(),
-    })
+    let mut document = json!(StatusDocument::new(status, node.info.as_ref()));
+    // Scripts rely on these fields, which `GET /status` omits when they are empty.
+    add_missing(
+        &mut document,
+        &[
+            "not_ready_because",
+            "hindrance",
+            "cluster_version",
+            "highest_cluster_version",
+        ],
+        &Value::Null,
+    );
+    add_missing(&mut document, &["warnings", "repairs"], &json!([]));
+    for repair in document["repairs"].as_array_mut().into_iter().flatten() {
+        add_missing(repair, &["obstacle"], &Value::Null);
+    }
+    document["endpoint"] = json!(node.address);
+    document["reachable"] = json!(true);
+    document["in_another_cluster"] = json!(is_of_another(status, cluster));
+    document
 }
 
-fn repair_json(repair: &Repair) -> Value {
-    json!({
-        "kind": repair.kind.name(),
-        "step": repair.step.name(),
-        "cause": repair.cause,
-        "copied_bytes": repair.copied_bytes,
-        "obstacle": repair.obstacle,
-    })
-}
-
-pub(crate) fn member_json(member: &Member) -> Value {
-    json!({
-        "id": &*member.name.0,
-        "address": &*member.address.0,
-        "http": member.http.as_ref().map(ToString::to_string),
-        "voter": member.voter,
-    })
+fn add_missing(object: &mut Value, fields: &[&str], empty: &Value) {
+    for field in fields {
+        if object.get(field).is_none() {
+            object[field] = empty.clone();
+        }
+    }
 }
 
 /// The role for people. JSON has only the released names, in which a fenced voter is a follower.

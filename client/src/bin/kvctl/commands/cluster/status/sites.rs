@@ -25,7 +25,7 @@ pub(super) fn lag(nodes: &[Found], cluster_of: &Status, name: &str) -> Option<Op
         .filter(|(learner, _)| *learner.0 == *name)
         .map(|(_, lag_ms)| *lag_ms);
     let lowest = lags.min_by_key(|lag_ms| lag_ms.unwrap_or(u64::MAX))?;
-    Some(lowest.map(|ms| ms.div_ceil(100) as f64 / 10.0))
+    Some(lowest.map(raftkv_cli::lag_seconds))
 }
 
 /// The lines about the cluster of `status`, which should be that of its leader.
