@@ -30,6 +30,8 @@ pub use commands::{
     run_restore_with, run_resume, run_salvage,
 };
 pub use error::ServerError;
+#[doc(hidden)]
+pub use logging::check_system_clock;
 pub use logging::{
     complain, end_process_on_panic, flush_logging, init_logging, log_last_words, name_log_lines,
 };

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 
 use raftkv_server::config::{Command, Invocation};
 use raftkv_server::{
-    DescribeError, EtcdError, ServerError, end_process_on_panic, flush_logging, init_logging, log_last_words,
-    name_log_lines, run_command, run_describe, run_etcd, run_invocation, run_recover_with, run_restore_with,
-    run_resume,
+    DescribeError, EtcdError, ServerError, check_system_clock, end_process_on_panic, flush_logging,
+    init_logging, log_last_words, name_log_lines, run_command, run_describe, run_etcd, run_invocation,
+    run_recover_with, run_restore_with, run_resume,
 };
 
 /// Threads free memory that others have allocated, a memtable at a time. This allocator returns it to the
@@ -38,8 +38,9 @@ fn main() -> ExitCode {
     for warning in &invocation.settings.warnings {
         tracing::warn!("{warning}");
     }
-    let status = match &invocation.describe {
-        None => match start(&invocation) {
+    let status = match (&invocation.describe, check_system_clock()) {
+        (None, Err(error)) => fail(&invocation, &error),
+        (None, Ok(())) => match start(&invocation) {
             Ok(()) => ExitCode::SUCCESS,
             Err(EtcdError::Server(error)) => exit_status(&invocation, Err(error)),
             Err(error @ EtcdError::Setting(_)) => {
@@ -48,7 +49,7 @@ fn main() -> ExitCode {
             }
             Err(error) => fail(&invocation, &error),
         },
-        Some(describe) => match run_describe(describe, &invocation) {
+        (Some(describe), _) => match run_describe(describe, &invocation) {
             Ok(()) => ExitCode::SUCCESS,
             Err(DescribeError::Check(error)) => exit_status(&invocation, Err(error)),
             Err(error) => fail(&invocation, &error),

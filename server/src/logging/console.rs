@@ -53,6 +53,10 @@ pub fn end_process_on_panic() {
             std::process::abort();
         });
         flush_logging();
+        if let Err(error) = super::check_system_clock() {
+            write_error(format_args!("server: {error}"));
+            std::process::exit(1);
+        }
         say_where(panic);
         write_error(format_args!(
             "server: this is a defect of the server, which stops because a part of it has failed. Keep \

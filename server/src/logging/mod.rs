@@ -9,12 +9,14 @@
 //! ```
 
 mod bounded;
+mod clock;
 mod console;
 mod escape;
 mod log_lines;
 mod setup;
 
 pub(crate) use bounded::BoundedLines;
+pub use clock::check_system_clock;
 pub use console::{complain, end_process_on_panic, flush_logging};
 pub(crate) use console::{tell, write_error};
 pub(crate) use escape::excerpt;

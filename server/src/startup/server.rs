@@ -21,7 +21,7 @@ use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings
 use crate::error::ServerError;
 use crate::http::{HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
 use crate::life::{Left, Purpose};
-use crate::logging::flush_logging;
+use crate::logging::{check_system_clock, flush_logging};
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::DataLoss;
 use crate::runtime::{Leaving, MemoryBudget, NodeHandle, Stop, reply_batch};
@@ -58,10 +58,20 @@ struct Threads {
 
 impl Server {
     /// Binds the ports and starts the server. On return connections are accepted, but the cluster may not be
-    /// bootstrapped yet.
+    /// bootstrapped yet. Only the user of the process can read the files that the node creates.
+    ///
+    /// This is meant for tests, and repairs less than the program does. A node started here still fetches a damaged
+    /// state from the others, and rejoins with an empty directory. But some repairs need the node to stop and open its
+    /// directory again under a new identity, and only the program (or [`run`](crate::run)) does that:
+    ///
+    /// - With a damaged log or identity, this function returns an error.
+    /// - On an older copy of its directory, or after its removal, the node stays up, but never becomes ready.
+    ///
+    /// In these cases, stop the node and start it with an empty directory.
     ///
     /// # Errors
-    /// When a port is taken, or the data directory is locked, damaged or belongs to another node.
+    /// When a port is taken, the data directory is locked, damaged or belongs to another node, or the system clock is
+    /// not between 1970 and 9999.
     pub fn start(config: &Config) -> Result<ServerHandle, ServerError> {
         let listeners = Listeners::bind(config)?;
         Server::start_on(config, listeners)
@@ -85,6 +95,7 @@ impl Server {
         occasion: Occasion,
         listeners: Listeners,
     ) -> Result<ServerHandle, ServerError> {
+        check_system_clock().map_err(ServerError::Threads)?;
         let network = &settings.network;
         settings.replica.node.raft.validate()?;
         let native = listeners.native_address()?;

@@ -22,7 +22,7 @@ pub use aligned::AlignedBuffer;
 #[doc(hidden)]
 pub use anchor::Anchor;
 pub use real::{DataDirectoryError, RealDisk, RealFile};
-pub use real::{LOCK_FILE, free_bytes_of};
+pub use real::{LOCK_FILE, create_private_directory, free_bytes_of};
 pub use small_file::SmallFileError;
 pub use small_file::{MAX_TEXT_BYTES, SmallFile};
 

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -161,7 +161,7 @@ impl Folders for RealDisk {
 
     fn create_folder(&self, name: &str) -> io::Result<RealDisk> {
         crash::call()?;
-        match fs::create_dir(self.path_of(name)?) {
+        match create_private_directory(&self.path_of(name)?) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             Ok(()) | Err(_) => self.sync_directory()?,
         }
@@ -180,6 +180,16 @@ impl Folders for RealDisk {
     }
 }
 
+/// Only the user of the process may read a node's data, whatever the umask of an embedding program is.
+const PRIVATE_FILE: u32 = 0o600;
+const PRIVATE_DIRECTORY: u32 = 0o700;
+
+/// Creates a directory that other users cannot enter. That also protects the files which the LSM engine creates in it.
+#[doc(hidden)]
+pub fn create_private_directory(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().mode(PRIVATE_DIRECTORY).create(path)
+}
+
 /// Creates `path` and all missing parents. Each new entry requires a sync of the directory that contains it
 /// (R36).
 fn create_durably(path: &Path) -> io::Result<()> {
@@ -191,7 +201,7 @@ fn create_durably(path: &Path) -> io::Result<()> {
         Some(_) | None => Path::new("."),
     };
     create_durably(parent)?;
-    match fs::create_dir(path) {
+    match create_private_directory(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         Ok(()) | Err(_) => {}
     }
@@ -223,6 +233,7 @@ fn lock(directory: &Path) -> Result<(File, bool), DataDirectoryError> {
         .read(true)
         .write(true)
         .create(true)
+        .mode(PRIVATE_FILE)
         .truncate(false)
         .open(&path);
     let mut file = options.map_err(failed("opening"))?;
@@ -281,7 +292,12 @@ impl Disk for RealDisk {
         crash::call()?;
         let path = self.path_of(name)?;
         let mut options = OpenOptions::new();
-        let file = options.read(true).write(true).create_new(true).open(&path)?;
+        let file = options
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(PRIVATE_FILE)
+            .open(&path)?;
         Ok(RealFile::new(file, &path))
     }
 

@@ -5,6 +5,7 @@ mod first_minute;
 mod product;
 mod service;
 mod settings_input;
+mod surroundings;
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};

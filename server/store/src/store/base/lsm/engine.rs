@@ -752,7 +752,7 @@ fn prepare(directory: &Path, leftovers: &[PathBuf]) -> io::Result<()> {
         }
     }
     if !directory.try_exists()? {
-        fs::create_dir(directory)?;
+        crate::disk::create_private_directory(directory)?;
         if let Some(parent) = directory.parent() {
             fs::File::open(parent)?.sync_all()?;
         }

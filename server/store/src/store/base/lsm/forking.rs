@@ -55,7 +55,7 @@ impl LsmBase {
 
 /// Fills `to` with the files of a version, durably.
 fn link(from: &Path, to: &Path, held: &Held, list: &[u8]) -> io::Result<()> {
-    fs::create_dir(to)?;
+    crate::disk::create_private_directory(to)?;
     let tables: Vec<&u64> = held.tables().iter().flatten().collect();
     for (kind, numbers) in [
         (TABLES, tables),
