@@ -43,7 +43,7 @@ make_machines() {
     cp packaging/*.service /run/units
     install_program "$RAFTKV_BIN_DIR/server" raftkv
     install_program "$RAFTKV_BIN_DIR/kvctl" kvctl
-    for name in ssh scp systemctl journalctl runuser; do install_program tests/manual/stand-in "$name"; done
+    for name in ssh scp systemctl journalctl runuser dpkg; do install_program tests/manual/stand-in "$name"; done
     export PATH=/run/bin:$PATH no_proxy='*' NO_PROXY='*'
     ip link set lo up
     ip link add lan up type bridge
@@ -61,6 +61,7 @@ make_machine() {
     ip link add name "$1" up master lan type veth peer name eth0 netns "${pid[$1]}"
     ssh "root@$1" "ip link set lo up && ip link set eth0 up && ip address add $2/24 dev eth0 &&
         mount -t tmpfs -o mode=755 tmpfs /etc/raftkv && mount -t tmpfs -o mode=755 tmpfs /etc/default &&
+        mount -t tmpfs tmpfs /var/tmp &&
         mount -t tmpfs -o mode=755,size=32m tmpfs /var/lib && install -d -m 700 -o raftkv /var/lib/raftkv"
 }
 

@@ -57,6 +57,9 @@ follow() {
     echo "$page: $1 $2" >>"$FOLLOWED"
 }
 
+# runs_elsewhere HEADING NUMBER: another script runs this block, because it needs more than these machines.
+runs_elsewhere() { echo "$page: $1 $2" >>"$FOLLOWED"; }
+
 # follow_in_place HEADING: replaces this shell by the command of the section's first block, which runs until it is stopped.
 follow_in_place() {
     echo "$page: $1 1" >>"$FOLLOWED"

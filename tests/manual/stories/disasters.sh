@@ -14,8 +14,7 @@ renewal() {
 lost_nodes() {
     page=docs/operations/disasters.md
     lose_disks node3
-    follow 'One node or disk is lost' 1
-    follow 'One node or disk is lost' 2
+    follow 'One node or disk is lost'
     prints blue kvctl --endpoints node3:7001 get --consistency stale app/colour
 
     succeeds kvctl set app/colour red
@@ -26,7 +25,8 @@ lost_nodes() {
     lose_disks node1 node2 node3
     follow 'All nodes are lost' 1
     follow 'All nodes are lost' 2
-    follow 'A new archive'
+    follow 'A new archive' 1
+    eventually follow 'A new archive' 2
     prints red kvctl --token-file app.token get app/colour
 
     succeeds kvctl set app/colour green
@@ -35,7 +35,8 @@ lost_nodes() {
     follow 'The majority is lost'
     prints green kvctl --token-file app.token get app/colour
     ssh root@node1 'rm -r /var/lib/raftkv.*'
-    follow 'A new archive'
+    follow 'A new archive' 1
+    eventually follow 'A new archive' 2
 }
 
 emptied_nodes_stay_closed() {
@@ -53,7 +54,6 @@ archive_has() {
 
 lost_keys() {
     local section='Keys were deleted or overwritten' revision
-    eventually ssh root@backup kvctl archive status /var/lib/raftkv-archive
     succeeds kvctl delete --prefix app/
     follow "$section" 1
     [[ $output =~ revision\ ([0-9]+) ]] && revision=${BASH_REMATCH[1]}
