@@ -32,7 +32,8 @@ a_mistaken_recovery() {
     local node
     for node in node1 node2 node3; do ssh "root@$node" systemctl stop raftkv; done
     succeeds ssh root@node1 runuser -u raftkv -- raftkv recover --data-dir /var/lib/raftkv --new-cluster
-    ssh root@node1 "sed -i 's/^peers/#&/' /etc/raftkv/raftkv.toml && systemctl start raftkv && sed -i 's/^#peers/peers/' /etc/raftkv/raftkv.toml"
+    ssh root@node1 "sed -i 's/^peers/#&/' /etc/raftkv/raftkv.toml && systemctl start raftkv"
+    ssh root@node1 "sed -i 's/^#peers/peers/' /etc/raftkv/raftkv.toml"
     succeeds kvctl --endpoints node1:7001 set app/colour recovered
     for node in node2 node3; do ssh "root@$node" systemctl start --no-block raftkv; done
     eventually status_shows '*node2 *fenced voter*node3 *fenced voter*'
