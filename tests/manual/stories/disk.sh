@@ -4,14 +4,18 @@
 stories[disk]='a_full_disk'
 pages+=(docs/operations/full-disk.md)
 
-# The leader refuses a large put before its disk is low, so smaller ones fill the rest.
+# fill_until_low BYTES: writes values of this size until one fails, and succeeds if the reason is a majority of low disks.
+fill_until_low() {
+    while head -c "$1" /dev/urandom | kvctl set "dumps/$SRANDOM" >/dev/null 2>"$work/refusal"; do :; done
+    cat "$work/refusal"
+    grep -q 'Nearly full disks' "$work/refusal"
+}
+
+# The leader refuses a large put before its disk is low, so smaller ones fill the rest. A put can also fail for another reason
+# while the leadership moves away from a low disk.
 a_full_disk() {
-    local number=0 bytes
     page=docs/operations/full-disk.md
-    for bytes in 1000000 100000; do
-        while ((++number)) && head -c "$bytes" /dev/urandom | kvctl set "dumps/$number" >/dev/null 2>"$work/refusal"; do :; done
-    done
-    grep -q 'Nearly full disks' "$work/refusal" || fail "$(cat "$work/refusal")"
+    fill_until_low 1000000 >/dev/null || eventually fill_until_low 100000
     follow 'What to do' 1
     eventually follow 'What to do' 2
 }
