@@ -6,13 +6,13 @@ pages+=(docs/operations/sites.md)
 a_second_site() {
     local node
     page=docs/operations/sites.md
-    follow Set-up
-    follow 'A leader near the writers'
+    follow 'Set up the second site'
+    follow 'Keep the leader near the writers'
     eventually prints '*node2 leader*preferred leaders: node2, node5*' kvctl status
-    follow 'The switch' 1
+    follow 'Switch to the second site' 1
     eventually prints '*node5 leader*' kvctl status
-    follow 'The switch' 2
-    follow 'A drill'
+    follow 'Switch to the second site' 2
+    follow 'Test the recovery'
     all_ready
     lose_disks node4
     ssh root@node4 systemctl start --no-block raftkv
@@ -23,13 +23,13 @@ a_second_site() {
     eventually prints last kvctl --endpoints node6:7001 get --consistency stale app/colour
     for node in node1 node2 node3; do ssh "root@$node" systemctl kill raftkv; done
     for node in node4 node5; do ssh "root@$node" systemctl start --no-block raftkv; done
-    eventually follow 'The first site is lost' 1
-    follow 'The first site is lost' 2
+    eventually follow 'Recover from the loss of the first site' 1
+    follow 'Recover from the loss of the first site' 2
     prints last kvctl --token-file app.token get app/colour
     succeeds kvctl set recovered yes
 
     for node in node1 node2 node3; do ssh "root@$node" systemctl start --no-block raftkv; done
-    eventually follow 'The first site returns' 1
-    follow 'The first site returns' 2
+    eventually follow 'Bring the first site back' 1
+    follow 'Bring the first site back' 2
     prints yes kvctl --endpoints node1:7001 get recovered
 }
