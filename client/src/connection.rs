@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::BytesMut;
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::internal::feature_of_extension;
-use raftkv_protocol::internal::{HOLDINGS, HoldingsQuestion, OWNED_COSTS, STATEMENTS};
+use raftkv_protocol::internal::{OWNED_COSTS, STATEMENTS};
 use raftkv_protocol::{
-    Address, AuthCommand, AuthRequest, CLUSTER_VERSIONS, ClusterId, ConnectionContext, ErrorCode, FOLDERS,
+    Address, AuthRequest, CLUSTER_VERSIONS, ClusterId, ConnectionContext, ErrorCode, FOLDERS,
     FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello,
     HistorySubject, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, OWN_PASSWORD, ProtocolError,
-    RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker, TOP,
+    RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker,
     USERS, decode_handshake_reply, decode_response, encode_hello_line, encode_request,
 };
 use raftkv_protocol::{BackupRequest, RosterRequest};

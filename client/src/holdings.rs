@@ -4,12 +4,11 @@ use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::internal::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner,
-    Request, SessionId,
+    Answer, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner, Request, SessionId,
 };
 
-use crate::client::{Client, unexpected};
-use crate::error::{Applied, Error};
+use crate::client::Client;
+use crate::error::Error;
 use crate::extension::wrong_extension;
 use crate::request::NO_LIMITS;
 

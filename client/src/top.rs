@@ -1,7 +1,7 @@
 //! The load of the cluster by user, address or prefix.
 
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
-use raftkv_protocol::{Answer, AuthAnswer, AuthRequest, Grouping, Request, Top};
+use raftkv_protocol::{Grouping, Top};
 
 use crate::client::Client;
 use crate::error::Error;

@@ -17,8 +17,7 @@ use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
     AuthCommand, Author, ClusterVersion, Effort, ErrorCode, Failure, Guard, LeaseId, Limits,
-    MAX_REPLAYED_REVISION, MAX_TXN_KEYS, Once, Op, Owner, Replay, Revision, Sender, SessionId, Txn,
-    split_guard,
+    MAX_REPLAYED_REVISION, MAX_TXN_KEYS, Once, Owner, Replay, Revision, Sender, SessionId, Txn, split_guard,
 };
 
 /// Maximum length of an `Idempotency-Key`, in bytes.

@@ -12,8 +12,8 @@ mod tests;
 
 use raftkv_protocol::internal::Part;
 use raftkv_protocol::{
-    Command, HistorySubject, Keys, LeaseId, LeaseQuery, LimitScope, MAX_RATE_LIMITS, Op, RateLimit, Request,
-    Txn, decode_command,
+    Command, HistorySubject, Keys, LeaseId, LeaseQuery, LimitScope, MAX_RATE_LIMITS, RateLimit, Request,
+    decode_command,
 };
 use raftkv_raft::Time;
 

@@ -10,8 +10,8 @@ use raftkv_etcd::messages::{
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery,
-    LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS, Owner, Request, key_after,
+    Answer, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES,
+    MAX_TTL_MS, Owner, Request, key_after,
 };
 
 pub(super) use self::keep_alive::keep_alive;

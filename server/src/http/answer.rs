@@ -11,7 +11,7 @@ use raftkv_protocol::{
 };
 use serde::Serialize;
 
-use super::documents::{self, Nullable, Octets, Text, Word};
+use super::documents::{self, Nullable, Octets};
 use super::number::Seconds;
 use super::read_state::ReadState;
 use super::write::Written;

@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use raftkv_protocol::internal::{Part, decode_inner};
 use raftkv_protocol::{
-    Answer, Command, Failure, HistorySubject, KeyValue, Keys, Load, Op, OpResult, Record, Request, Txn,
-    decode_command,
+    Answer, Command, Failure, HistorySubject, KeyValue, Keys, Load, Op, OpResult, Record, Request,
 };
 
 use crate::client::Client;

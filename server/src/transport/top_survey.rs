@@ -4,9 +4,7 @@ use std::io;
 
 use futures_util::future::join_all;
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
-use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, Grouping, Hello, Member, Request, Speaker, TOP, TOP_SAMPLE, Top,
-};
+use raftkv_protocol::{Answer, Grouping, Hello, Member, Request, Speaker, TOP, TOP_SAMPLE, Top};
 
 use super::{NodeContext, survey};
 

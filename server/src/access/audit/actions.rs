@@ -7,7 +7,7 @@ use raftkv_protocol::internal::{ExtensionCommand, decode_inner};
 use raftkv_protocol::{
     AuthCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
     LimitScope, MemberCommand, NodeName, Password, Permission, PermissionKind, Promotion, ROOT, Request,
-    RosterChange, RosterRequest, decode_command,
+    RosterChange, RosterRequest,
 };
 use raftkv_tls::token::TOKEN_PREFIX;
 

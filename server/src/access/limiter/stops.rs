@@ -1,7 +1,7 @@
 //! Limits with the rate 0. They also refuse requests that no rate counts, and end open streams.
 
 use raftkv_protocol::internal::Part;
-use raftkv_protocol::{Command, KeySpan, LeaseId, LimitScope, Owner, RateLimit, Request, decode_command};
+use raftkv_protocol::{KeySpan, LeaseId, LimitScope, Owner, RateLimit, Request, decode_command};
 
 use super::super::Users;
 use crate::client::Client;

@@ -7,7 +7,7 @@ use std::ops::Deref;
 
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use raftkv_protocol::{Address, KeySpan, LeaseId, NodeName, Relation, RoleName};
+use raftkv_protocol::{Address, KeySpan, LeaseId, NodeName, Relation};
 use serde::{Serialize, Serializer};
 use utoipa::openapi::schema::{ArrayBuilder, Object, ObjectBuilder, OneOfBuilder, Schema, SchemaType, Type};
 use utoipa::openapi::{Ref, RefOr};

@@ -13,8 +13,7 @@ pub(super) mod top;
 pub(super) mod users;
 
 use raftkv_protocol::{
-    Address, ClusterId, KeySpan, KeyValue, LeaseId, Limits, NodeName, Record as StoredRecord, Relation,
-    RoleName, Shape,
+    Address, KeySpan, KeyValue, LeaseId, Limits, NodeName, Record as StoredRecord, Relation, Shape,
 };
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use utoipa::openapi::RefOr;

@@ -3,8 +3,7 @@
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request,
-    RosterRequest, ScrubCommand,
+    Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request, RosterRequest, ScrubCommand,
 };
 use raftkv_raft::Time;
 

@@ -13,7 +13,7 @@
 mod planted;
 
 use raftkv_protocol::internal::decode_inner;
-use raftkv_protocol::{Command, ErrorCode, ROOT, Request, ScrubCommand, WatchStart, decode_command};
+use raftkv_protocol::{Command, ErrorCode, ROOT, Request, ScrubCommand, WatchStart};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Entry, EntryKind, Fetch, FetchPurpose, Index, Time};
 

@@ -9,9 +9,7 @@ use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, ChangesRequest, MAX_ARCHIVED_LEASES, Moment, Source};
 use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::NodeMessage;
-use raftkv_protocol::{
-    Answer, AuthCommand, BackupPiece, CheckedCommand, ClusterId, ClusterVersion, ErrorCode, Failure,
-};
+use raftkv_protocol::{Answer, BackupPiece, CheckedCommand, ClusterId, ClusterVersion, ErrorCode, Failure};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, RoleName, Time};
 

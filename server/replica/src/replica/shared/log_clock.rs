@@ -15,7 +15,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftkv_protocol::{CheckedCommand, ClusterVersion};
+use raftkv_protocol::CheckedCommand;
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{Index, RoleName, Term, Time, Write};
 

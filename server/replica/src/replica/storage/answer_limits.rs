@@ -3,7 +3,7 @@
 
 use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::Forgetting;
-use raftkv_protocol::{AuthCommand, CheckedCommand, ClusterVersion};
+use raftkv_protocol::{CheckedCommand, ClusterVersion};
 use raftkv_raft::{EntryId, RoleName, Time};
 
 use crate::replica::shared::core::Core;

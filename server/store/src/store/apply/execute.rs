@@ -5,8 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
-    Answer, AuthCommand, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn,
-    TxnResult,
+    Answer, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn, TxnResult,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Stamp};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::internal::ExtensionAnswer;
 use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
-use raftkv_protocol::{Answer, AuthAnswer, Command, ErrorCode, Owner, Txn, decode_command};
+use raftkv_protocol::{Answer, Command, ErrorCode, Owner, Txn, decode_command};
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::{mark, mutant, planted};
 

@@ -13,11 +13,11 @@
 
 use bytes::Bytes;
 use raftkv_protocol::internal::{Part, decode_inner};
-use raftkv_protocol::{Command, ErrorCode, Failure, KeySpan, Keys, Op, Txn, decode_command};
+use raftkv_protocol::{Command, ErrorCode, Failure, KeySpan, Keys, Op, decode_command};
 use raftkv_raft::{Entry, Index};
 
 use super::machine::Store;
-use super::needs::{nested, tell_needs};
+use super::needs::tell_needs;
 use super::txn::{Planned, Unplanned};
 use crate::store::base::BaseView;
 use crate::store::error::StoreError;

@@ -11,8 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{
-    Command, Dialect, ErrorCode, Failure, LeaseId, Lifetime, Op, Revision, Spans, Txn, decode_command,
-    key_after,
+    Command, Dialect, ErrorCode, Failure, LeaseId, Lifetime, Op, Revision, Spans, Txn, key_after,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::{buggify, planted};

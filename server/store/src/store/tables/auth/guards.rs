@@ -5,9 +5,9 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use raftkv_protocol::internal::ExtensionCommand;
-use raftkv_protocol::internal::{Forgetting, Reason};
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
-    AuthCommand, Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Replay, split_guard,
+    Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Replay, split_guard,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::planted;
