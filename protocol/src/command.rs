@@ -497,7 +497,9 @@ fn grows(command: &Command<'_>) -> bool {
     match command {
         Command::Put { .. } | Command::GrantLease { .. } => true,
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
-        Command::Auth(change) => change.grows(),
+        Command::Auth(change) => {
+            ExtensionCommand::of(change).map_or(change.grows(), |extension| extension.grows())
+        }
         Command::Replay(step) => matches!(step, Replay::Changes { .. } | Replay::Part { .. }),
         // A delete can need a session or an idempotency key. Sessions are few, and the leader drops stored answers
         // that exceed their share of the disk (R130).

@@ -67,6 +67,13 @@ impl ExtensionCommand {
         })
     }
 
+    /// Returns whether the command adds so much data that a nearly full disk must refuse it.
+    pub(crate) fn grows(&self) -> bool {
+        match self {
+            ExtensionCommand::ExpectArchive(_) | ExtensionCommand::Forget(_) => false,
+        }
+    }
+
     /// Returns whether the leader proposes this command by itself, so that it carries the rights of no client.
     #[must_use]
     pub fn is_of_the_leader(&self) -> bool {

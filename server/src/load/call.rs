@@ -233,6 +233,7 @@ fn size(kvs: &[KeyValue]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use raftkv_protocol::Txn;
     use raftkv_protocol::{CheckedCommand, Lifetime, Limits, Previous, Shape};
 
     use super::*;

@@ -194,7 +194,7 @@ fn the_http_status_has_the_fields_of_kvctl() {
     };
     let learner = sites.cluster.node(4);
     wait_for("the same fields in both", deadline(), || {
-        let http = learner.http().get_path("/status").json();
+        let http = raftkv_harness::get(&sites.cluster.url(4, "/status")).body;
         let printed: Value =
             serde_json::from_str(&sites.kvctl("status --output json").stdout).unwrap_or_default();
         let mut members = printed["members"].as_array().into_iter().flatten();

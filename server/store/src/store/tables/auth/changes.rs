@@ -121,16 +121,16 @@ impl Draft<'_> {
                 .state
                 .limits_without(scope)
                 .map(|limits| self.put_limits(limits)),
-            other => {
-                let Some(ExtensionCommand::ExpectArchive(expects)) = ExtensionCommand::of(other) else {
-                    unreachable!("the state machine knows all commands of its build");
-                };
-                if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
-                    let Row { key, value } = self.state.archive_row();
-                    self.rows.insert(key, value);
+            other => match ExtensionCommand::of(other) {
+                Some(ExtensionCommand::ExpectArchive(expects)) => {
+                    if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
+                        let Row { key, value } = self.state.archive_row();
+                        self.rows.insert(key, value);
+                    }
+                    Ok(())
                 }
-                Ok(())
-            }
+                Some(ExtensionCommand::Forget(_)) | None => unreachable!("the command is not for this table"),
+            },
         }
     }
 
