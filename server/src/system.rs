@@ -16,6 +16,14 @@ use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpStream;
 
+/// Describes the volume of a directory, or the one on which it would be created.
+pub(crate) fn volume_of(directory: &Path) -> Option<rustix::fs::StatVfs> {
+    let directory = std::path::absolute(directory).ok()?;
+    directory
+        .ancestors()
+        .find_map(|path| rustix::fs::statvfs(path).ok())
+}
+
 /// `OPEN_MAX` of macOS, which reports no hard limit of open files, but can refuse a soft one above this.
 const PORTABLE_OPEN_FILES: u64 = 10_240;
 

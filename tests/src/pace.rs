@@ -113,6 +113,16 @@ impl Drop for Burst<'_> {
     }
 }
 
+/// Sets a flag when it is dropped, so that a thread in the background also ends after a panic of the test.
+#[derive(Debug)]
+pub struct SetAtEnd<'a>(pub &'a std::sync::atomic::AtomicBool);
+
+impl Drop for SetAtEnd<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,6 @@
 //! Defaults for a small volume, which the usual reserve and log would fill.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::{Config, Flags, Settings};
 
@@ -20,11 +20,7 @@ pub(super) fn fit(flags: &mut Flags, settings: &mut Settings) {
 
 /// `None`: the size is unknown, or the file system has no limit of its own.
 fn volume_mib(directory: &Path) -> Option<u64> {
-    let directory: PathBuf = std::path::absolute(directory).ok()?;
-    // The directory may not exist yet.
-    let volume = directory
-        .ancestors()
-        .find_map(|path| rustix::fs::statvfs(path).ok())?;
+    let volume = crate::system::volume_of(directory)?;
     (volume.f_blocks > 0).then(|| volume.f_blocks.saturating_mul(volume.f_frsize) >> 20)
 }
 

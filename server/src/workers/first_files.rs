@@ -32,11 +32,7 @@ pub(crate) fn wait_for_space(directory: &Path) {
 }
 
 fn free_bytes(directory: &Path) -> Option<u64> {
-    let directory = std::path::absolute(directory).ok()?;
-    let volume = directory
-        .ancestors()
-        .find_map(|path| rustix::fs::statvfs(path).ok())?;
-    Some(free_bytes_of(&volume))
+    Some(free_bytes_of(&crate::system::volume_of(directory)?))
 }
 
 fn has_log(directory: &Path) -> bool {

@@ -32,6 +32,7 @@ use self::figures::LONGEST_DELAY;
 pub use self::patient::Patient;
 pub use self::rows::Row;
 use crate::outages::{Program, Victim};
+use crate::pace::SetAtEnd;
 
 /// Time for which the clients run after the node knows its state. It is longer than the time to live of their locks.
 const OBSERVED: Duration = Duration::from_secs(12);
@@ -96,15 +97,6 @@ pub fn run(program: Program, (row, victim): (Row, Victim), columns: &[Column], p
         route: client.route,
     };
     clients.into_iter().map(cell).collect()
-}
-
-/// Ends the writer also after a panic.
-struct SetAtEnd<'a>(&'a AtomicBool);
-
-impl Drop for SetAtEnd<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 /// Writes 1, 2, 3 and so on to the watched key. Returns the time at which each was acknowledged.

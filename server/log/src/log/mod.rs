@@ -45,6 +45,8 @@ pub use config::{LogConfig, LogOwner};
 pub use damage::LogDamage;
 pub use discard::discard;
 pub use error::LogError;
+#[doc(hidden)]
+pub use format::BLOCK_BYTES;
 pub use names::is_segment;
 #[doc(hidden)]
 pub use names::{is_unfinished, owns};

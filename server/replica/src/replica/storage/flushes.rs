@@ -30,6 +30,7 @@ use super::history_age::HistoryAge;
 use super::history_count::HistoryCount;
 use super::history_limits::{oldest_within_bytes, oldest_within_limits};
 use super::last_trim::LastTrim;
+use crate::log::BLOCK_BYTES;
 use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
@@ -54,9 +55,6 @@ const CATCH_UP_TAILS: u64 = 16;
 /// files, and a quarter of that is counted. With small writes the files take up to four times the configured
 /// size, and still reach back for about a minute.
 const TAIL_BYTES_A_WRITE: u64 = 1024;
-
-/// Space that each write takes in the log files, besides its entries.
-const BLOCK_BYTES: u64 = 4096;
 
 /// Part of the log that a follower needs to catch up.
 #[derive(Clone, Copy, Debug)]

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use raftkv_harness::{Cluster, Deadline, HttpClient, Links, Reply, incompressible, ok, skip, wait_for};
+use raftkv_tests::pace::SetAtEnd;
 use raftkv_tests::small_disk::SmallDisk;
 use serde_json::json;
 
@@ -95,15 +96,6 @@ fn renew(nodes: &[HttpClient], id: &str, is_over: &AtomicBool) {
             .iter()
             .any(|node| renew(node).is_ok_and(|reply| reply.status == 200));
         std::thread::sleep(Duration::from_millis(330));
-    }
-}
-
-/// Ends the renewals also after a panic.
-struct SetAtEnd<'a>(&'a AtomicBool);
-
-impl Drop for SetAtEnd<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
     }
 }
 
