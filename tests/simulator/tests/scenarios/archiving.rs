@@ -10,11 +10,10 @@ use raftkv_protocol::{
     Previous, Request, Revision, Txn,
 };
 
-use super::cluster::{Cluster, code, delete, put};
-use super::flushes::{tiny, write_many};
-use super::login_key::enable_users;
-use super::past_by_age::{NEW_YEAR_US, timed, usual};
-use super::tenure::write;
+use super::steps::{
+    Cluster, NEW_YEAR_US, code, delete, enable_users, put, timed, tiny, usual, warning_after, write_many,
+    write_request,
+};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::{NodeConfig, WarningKind};
 
@@ -87,7 +86,7 @@ fn pages_have_each_change_once_also_within_a_large_revision() {
         then: puts.collect(),
         ..Txn::default()
     };
-    done(&mut cluster, write(&Command::Txn(txn)));
+    done(&mut cluster, write_request(&Command::Txn(txn)));
     cluster.run_for(Duration::from_secs(3));
     done(&mut cluster, delete("k00007"));
     let (found, partial) = changes(&mut cluster, changes_after(source, 1));
@@ -106,7 +105,7 @@ fn a_compaction_leaves_the_changes_readable_until_their_files_are_deleted() {
     let source = source(&mut cluster);
     (0..3).for_each(|_| done(&mut cluster, put("k", "v")));
     let oldest = Revision(4);
-    done(&mut cluster, write(&Command::Compact { oldest }));
+    done(&mut cluster, write_request(&Command::Compact { oldest }));
     assert_eq!(changes(&mut cluster, changes_after(source, 1)).0.len(), 3);
     write_many(&mut cluster, &[0], 300);
     cluster.run_for(Duration::from_secs(5));
@@ -128,12 +127,18 @@ fn the_leases_are_sent_when_one_begins_or_ends_but_not_for_a_renewal() {
     };
     assert_eq!(leases(&mut cluster), Some(Vec::new()));
     let (id, ttl_ms) = (LeaseId(7), 60_000);
-    done(&mut cluster, write(&Command::GrantLease { id: Some(id), ttl_ms }));
+    done(
+        &mut cluster,
+        write_request(&Command::GrantLease { id: Some(id), ttl_ms }),
+    );
     assert_eq!(leases(&mut cluster), Some(vec![(id, ttl_ms)]));
     cluster.run_for(Duration::from_secs(2));
-    done(&mut cluster, write(&Command::RenewLeases { ids: vec![id] }));
+    done(
+        &mut cluster,
+        write_request(&Command::RenewLeases { ids: vec![id] }),
+    );
     assert_eq!(leases(&mut cluster), None);
-    done(&mut cluster, write(&Command::RevokeLease { id }));
+    done(&mut cluster, write_request(&Command::RevokeLease { id }));
     assert_eq!(leases(&mut cluster), Some(Vec::new()));
 }
 
@@ -207,15 +212,6 @@ fn report(cluster: &mut Cluster) {
     );
     assert_eq!(code(&response), None);
     cluster.run_for(Duration::from_secs(1));
-}
-
-/// The machines that give a warning of this kind after this many seconds.
-pub(super) fn warning_after(cluster: &mut Cluster, seconds: u64, kind: WarningKind) -> Vec<usize> {
-    cluster.run_for(Duration::from_secs(seconds));
-    let warnings = |machine: &usize| cluster.node(*machine).warnings(cluster.now);
-    (0..3)
-        .filter(|machine| warnings(machine).iter().any(|warning| warning.kind == kind))
-        .collect()
 }
 
 #[test]

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, Previous, Request, Sender, Test, Txn,
+    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, Previous, Request, Test, Txn,
 };
 
-use super::cluster::{Cluster, Moves, code, get, put};
-use super::tenure::write;
+use super::steps::{Cluster, Moves, code, from, get, put, two_sites, write_request};
 
 fn range() -> Request {
     range_then(Vec::new())
@@ -21,19 +20,11 @@ fn range_with_a_write() -> Request {
 
 fn range_then(then: Vec<Op<'_>>) -> Request {
     let (keys, test) = (Keys::Range { from: b"p", to: None }, Test::Absent);
-    write(&Command::Txn(Txn {
+    write_request(&Command::Txn(Txn {
         compare: vec![Compare { keys, test }],
         then,
         ..Txn::default()
     }))
-}
-
-/// The same request from this sender.
-pub(super) fn from(sender: u32, mut request: Request) -> Request {
-    if let Request::Write(command) = &mut request {
-        command.set_sender(Sender(sender));
-    }
-    request
 }
 
 /// Returns whether the node is ready, and whether it reports a backlog.
@@ -117,7 +108,7 @@ fn writes_that_wait_for_their_turn_go_to_the_next_leader() {
 
 #[test]
 fn r150_the_backlog_of_a_learner_delays_no_write() {
-    let mut cluster = super::sites::two_sites(4);
+    let mut cluster = two_sites(4);
     let leader = cluster.leader().expect("a leader");
     cluster.silence_base(3);
     assert_eq!(code(&cluster.call(leader, range_with_a_write())), None);

@@ -5,9 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request, Response};
 
-use super::cluster::{Cluster, Moves, code, put};
-use super::flushes::{tiny, write_many};
-use super::snapshots::installs;
+use super::steps::{Cluster, Moves, code, installs, put, tiny, write_many};
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::replica::LogEvent;
 use raftkv_core::store::StoreNumber;

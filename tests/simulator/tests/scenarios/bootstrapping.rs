@@ -6,8 +6,7 @@ use raftkv_protocol::{
     Bootstrap, ClusterId, Consistency, ErrorCode, FormedIn, Introduction, Member, PeerMessage, Request,
 };
 
-use super::cluster::{Cluster, Moves, address, code, config, get, name, put};
-use super::members::add;
+use super::steps::{Cluster, Moves, add, address, code, config, get, name, put};
 use raftkv_core::internal::Input;
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::LogEvent;

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use raftkv_protocol::{Consistency, ErrorCode};
 
-use super::cluster::{Cluster, address, code, config, found, get, name, put};
-use super::members::{add, is_ready, joiner, remove, replace, voters, why_not_ready, write};
+use super::steps::{
+    Cluster, add, address, code, config, found, get, is_ready, joiner, name, put, remove, replace, voters,
+    why_not_ready, write,
+};
 use raftkv_core::replica::{LogEvent, WarningKind};
 
 /// A cluster that node1 bootstrapped alone and that has grown to three members. Then node1 loses its data

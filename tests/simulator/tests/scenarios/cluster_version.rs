@@ -6,9 +6,7 @@ use raftkv_protocol::{
     AuthCommand, CheckedCommand, Command, ErrorCode, LeaseId, LimitScope, Limits, RateLimit, Request,
 };
 
-use super::cluster::{Cluster, code, config, name};
-use super::members::{add, add_held, is_ready, joiner, refusal};
-use super::tenure::granted;
+use super::steps::{Cluster, add, add_held, code, config, granted, is_ready, joiner, name, refusal};
 
 const RAISE: Request = Request::RaiseClusterVersion;
 

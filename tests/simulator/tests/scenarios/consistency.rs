@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::{Answer, Consistency, ErrorCode, ReadBasis, Response};
 use raftkv_raft::LeaderLeases;
 
-use super::cluster::{Cluster, Moves, code, config, found, get, put};
+use super::steps::{Cluster, Moves, code, config, found, get, put};
 
 fn basis(response: &Response) -> ReadBasis {
     match &response.outcome {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use raftkv_core::internal::{Gate, Output};
 use raftkv_protocol::{Command, Consistency, ErrorCode, Force, MemberCommand, Request, Revision};
 
-use super::cluster::{Cluster, code, delete, found, get, name, put};
-use super::gate::{assert_refuses_at_once, ends_of_watches};
-use super::space::{RESERVE, filled, problem, roles, value, with_stopped_follower};
-use super::tenure::{granted, lease, write};
+use super::steps::{
+    Cluster, RESERVE, assert_refuses_at_once, code, delete, delete_together, ends_of_watches, filled, found,
+    get, granted, lease, name, put, roles, value, why_not_ready, with_stopped_follower, write_request,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PLENTY: u64 = 1 << 30;
@@ -62,7 +62,7 @@ fn r130_history_that_one_node_has_lost_stays_on_the_others_when_it_leads() {
     let mut cluster = filled(30, |_| {});
     let (_, [poor, _]) = roles(&cluster);
     cluster.measure(poor, RESERVE - 1);
-    super::space::delete_together(&mut cluster, 30);
+    delete_together(&mut cluster, 30);
     cluster.run_for(SECOND);
     assert!(cluster.oldest_readable(poor) > Revision(30));
     cluster.measure(poor, PLENTY);
@@ -90,7 +90,7 @@ fn r130_a_low_majority_keeps_history_up_to_a_16th_of_the_reserve_and_says_so() {
     assert!(
         warnings(&mut cluster, leader).contains(&format!("the history before revision {oldest} is given up"))
     );
-    assert!(problem(&cluster, leader).contains("history is discarded"));
+    assert!(why_not_ready(&cluster, leader).contains("history is discarded"));
     let deleted = cluster.call(leader, delete("large0")).header.revision;
     cluster.run_for(SECOND);
     assert!(
@@ -106,14 +106,14 @@ fn r104_renewals_on_a_low_disk_cause_no_flush() {
         config.store.memtables_bytes = 1 << 20;
     });
     let (id, ttl_ms) = (None, 2_000);
-    let id = granted(&cluster.call(0, write(&Command::GrantLease { id, ttl_ms })));
+    let id = granted(&cluster.call(0, write_request(&Command::GrantLease { id, ttl_ms })));
     measure_all(&mut cluster, RESERVE - 1);
     cluster.run_for(SECOND);
     let memtables = |cluster: &Cluster| [0, 1, 2].map(|at| cluster.node(at).store().unwrap().memtable());
     let before = memtables(&cluster);
     for _ in 0..100 {
         assert_eq!(
-            code(&cluster.call(0, write(&Command::RenewLeases { ids: vec![id] }))),
+            code(&cluster.call(0, write_request(&Command::RenewLeases { ids: vec![id] }))),
             None
         );
         cluster.run_for(SECOND / 4);
@@ -201,7 +201,7 @@ fn r104_a_leader_at_the_floor_hands_over_without_an_election_time_out() {
 fn r104_leases_pause_while_all_nodes_are_at_the_floor() {
     let mut cluster = filled(1, |_| {});
     let (id, ttl_ms) = (None, 8_000);
-    let id = granted(&cluster.call(0, write(&Command::GrantLease { id, ttl_ms })));
+    let id = granted(&cluster.call(0, write_request(&Command::GrantLease { id, ttl_ms })));
     measure_all(&mut cluster, 0);
     cluster.run_for(20 * SECOND);
     for machine in 0..3 {
@@ -211,7 +211,7 @@ fn r104_leases_pause_while_all_nodes_are_at_the_floor() {
             Some(ErrorCode::NoSpace)
         );
         assert!(found(&cluster.call(machine, get("large0", Consistency::Stale))).is_some());
-        let problem = problem(&cluster, machine);
+        let problem = why_not_ready(&cluster, machine);
         assert!(
             problem.contains("disk is full") && !problem.contains("delete"),
             "{problem}"

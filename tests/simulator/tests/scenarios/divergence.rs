@@ -5,20 +5,9 @@ use std::time::Duration;
 use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
 use raftkv_protocol::{Consistency, ErrorCode, Revision};
 
-use super::cluster::{Cluster, Moves, code, found, get, put};
-use super::flushes::write_many;
+use super::steps::{Cluster, Moves, code, config, found, get, put, quarantined, write_many};
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::LogEvent;
-
-pub(super) fn quarantined(cluster: &Cluster) -> Vec<usize> {
-    let is_it = |(_, log_event): &&(usize, LogEvent)| matches!(log_event, LogEvent::Quarantined { .. });
-    cluster
-        .log_events
-        .iter()
-        .filter(is_it)
-        .map(|(machine, _)| *machine)
-        .collect()
-}
 
 fn check_the_odd_one(odd_is_leader: bool) {
     let mut cluster = Cluster::ready(3);
@@ -90,12 +79,7 @@ fn a_quarantined_leader_that_nobody_can_follow_rests_between_its_attempts() {
 
 #[test]
 fn two_nodes_that_differ_say_so_and_go_on() {
-    let mut cluster = Cluster::new(
-        (1..=2)
-            .map(|number| super::cluster::config(number, &[1, 2]))
-            .collect(),
-        5,
-    );
+    let mut cluster = Cluster::new((1..=2).map(|number| config(number, &[1, 2])).collect(), 5);
     (0..2).for_each(|machine| cluster.start(machine));
     cluster.run_until("both are ready", Cluster::all_ready);
     cluster.corrupt(0);

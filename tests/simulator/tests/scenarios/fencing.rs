@@ -5,21 +5,14 @@ use std::time::Duration;
 use raftkv_core::internal::Input;
 use raftkv_core::recovery::Succession;
 use raftkv_core::replica::WarningKind;
-use raftkv_protocol::internal::{NodeMessage, Placement, Reason};
+use raftkv_protocol::internal::{NodeMessage, Placement};
 use raftkv_protocol::{ClusterId, Consistency, ErrorCode, RoleName};
 
-use super::cluster::{Cluster, Moves, address, code, config, get, name, put};
-use super::members::{add, add_held, joiner, remove, three_and, transfer, voters};
-use super::sites::place;
-use super::standing::{WHILE, has, is_ready, list, problem, site_with, wait_for, write};
-
-pub(super) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
-    site_with(size, spares, seed, true)
-}
-
-pub(super) fn is_fenced(cluster: &Cluster, machine: usize) -> bool {
-    cluster.is_up(machine) && Reason::Fenced.is_stated_by(&problem(cluster, machine))
-}
+use super::steps::{
+    Cluster, Moves, WHILE, add, add_held, address, code, config, get, give_names, has, is_fenced,
+    join_through, joiner, kill_each, list, name, place, put, recovered, recovered_with_new_members, remove,
+    reports_ready, site, start_each, three_and, transfer, voters, wait_for, why_not_ready, write,
+};
 
 fn fenced(cluster: &Cluster, machines: usize) -> Vec<usize> {
     (0..machines)
@@ -33,63 +26,11 @@ fn warning(cluster: &Cluster, machine: usize, kind: WarningKind) -> String {
     found.map(|warning| warning.text).unwrap_or_default()
 }
 
-fn start(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
-    machines.into_iter().for_each(|machine| cluster.start(machine));
-}
-
-fn kill(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
-    machines.into_iter().for_each(|machine| cluster.kill(machine));
-}
-
-/// Gives a machine `--join` instead of `--peers`.
-pub(super) fn join_through(cluster: &mut Cluster, machine: usize, other: usize) {
-    list(cluster, machine, &[]);
-    let mut flags = cluster.settings(machine).clone();
-    flags.join = Some(address(other + 1));
-    cluster.reconfigure(machine, flags);
-}
-
-/// Makes these machines node1 to node3 of one list of peers.
-pub(super) fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
-    let places = [0, 1, 2].map(|place| (name(place + 1), address(machines[place] + 1)));
-    for (machine, (own, _)) in machines.into_iter().zip(&places) {
-        let mut flags = cluster.settings(machine).clone();
-        (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
-        flags.join = None;
-        cluster.reconfigure(machine, flags);
-    }
-}
-
-/// Loses all of three nodes, and recovers the first alone.
-pub(super) fn recovered(seed: u64, listed: &[usize]) -> Cluster {
-    let mut cluster = site(3, 0, seed);
-    kill(&mut cluster, 0..3);
-    cluster.recover(0);
-    for listed in [&[], listed] {
-        list(&mut cluster, 0, listed);
-        cluster.start(0);
-        wait_for(&mut cluster, [0]);
-    }
-    cluster
-}
-
-/// Loses all of three nodes, and recovers the first with new members on the fourth and the fifth machine.
-pub(super) fn recovered_with_new_members(seed: u64) -> Cluster {
-    let mut cluster = site(3, 2, seed);
-    kill(&mut cluster, 0..3);
-    give_names(&mut cluster, [0, 3, 4]);
-    cluster.recover(0);
-    start(&mut cluster, [0, 3, 4]);
-    wait_for(&mut cluster, [0, 3, 4]);
-    cluster.run_for(WHILE);
-    cluster
-}
-
 /// Three voters with three learners, all with the time of day.
 fn two_sites(seed: u64) -> Cluster {
     let mut cluster = three_and((4..=6).map(|number| joiner(number, 1)).collect(), seed);
     cluster.has_wall_clocks = true;
-    start(&mut cluster, 0..6);
+    start_each(&mut cluster, 0..6);
     wait_for(&mut cluster, 0..3);
     for number in 4..=6 {
         cluster.call(0, add_held(name(number))).outcome.unwrap();
@@ -104,14 +45,14 @@ fn two_sites(seed: u64) -> Cluster {
 fn r102_a_machine_that_a_test_cluster_still_lists_stops_nobody() {
     let flags = |number| config(number, if number <= 3 { &[1, 2, 3] } else { &[4, 5, 6] });
     let mut cluster = Cluster::new((1..=6).map(flags).collect(), 1);
-    start(&mut cluster, 0..6);
+    start_each(&mut cluster, 0..6);
     wait_for(&mut cluster, 0..6);
     cluster.wipe(5);
     join_through(&mut cluster, 5, 0);
     cluster.start(5);
     cluster.call(0, add(name(6))).outcome.unwrap();
     cluster.run_for(WHILE);
-    assert!((0..6).all(|machine| is_ready(&cluster, machine)));
+    assert!((0..6).all(|machine| reports_ready(&cluster, machine)));
     write(&mut cluster, 5, "production");
     assert!(has(&mut cluster, 0, "production") && !has(&mut cluster, 3, "production"));
     assert!(warning(&cluster, 5, WarningKind::OtherCluster).contains("remove node6 from that cluster"));
@@ -126,16 +67,16 @@ fn r102_a_machine_that_a_test_cluster_still_lists_stops_nobody() {
 fn r102_two_clusters_that_swap_an_address_both_serve() {
     let mut cluster = site(3, 3, 2);
     give_names(&mut cluster, [3, 4, 5]);
-    start(&mut cluster, 3..6);
+    start_each(&mut cluster, 3..6);
     wait_for(&mut cluster, 3..6);
     write(&mut cluster, 0, "first");
-    kill(&mut cluster, [2, 5]);
+    kill_each(&mut cluster, [2, 5]);
     let third = cluster.files(2);
     cluster.copy_directory(5, 2);
     cluster.put_files(5, third);
     give_names(&mut cluster, [0, 1, 5]);
     give_names(&mut cluster, [3, 4, 2]);
-    start(&mut cluster, [2, 5]);
+    start_each(&mut cluster, [2, 5]);
     cluster.run_for(WHILE);
     assert!(cluster.all_ready() && has(&mut cluster, 5, "first") && !has(&mut cluster, 2, "first"));
 }
@@ -143,7 +84,7 @@ fn r102_two_clusters_that_swap_an_address_both_serve() {
 #[test]
 fn r102_a_wiped_founder_of_a_cluster_of_two_waits_and_keeps_its_write() {
     let mut cluster = Cluster::new(vec![config(1, &[]), joiner(2, 1)], 3);
-    start(&mut cluster, 0..2);
+    start_each(&mut cluster, 0..2);
     wait_for(&mut cluster, [0]);
     cluster.call(0, add(name(2))).outcome.unwrap();
     cluster.run_until("both vote", |cluster| voters(cluster).len() == 2);
@@ -193,9 +134,9 @@ fn r110_a_test_restore_at_the_address_of_a_member_stops_nothing() {
 fn r110_a_recovery_fences_the_old_majority_until_it_is_resumed() {
     for listed in [&[][..], &[1, 2, 3]] {
         let mut cluster = recovered(5, listed);
-        start(&mut cluster, 1..3);
+        start_each(&mut cluster, 1..3);
         cluster.run_for(WHILE);
-        assert!(is_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
+        assert!(reports_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
         assert_eq!(cluster.node(1).status(cluster.now).role, RoleName::Follower);
         assert!(warning(&cluster, 0, WarningKind::OtherCluster).contains("is fenced"));
         assert!(warning(&cluster, 1, WarningKind::OtherCluster).ends_with("this node says what to do"));
@@ -203,10 +144,10 @@ fn r110_a_recovery_fences_the_old_majority_until_it_is_resumed() {
         // The cause is still there.
         (1..3).for_each(|machine| cluster.resume(machine));
         cluster.run_for(WHILE);
-        assert!(is_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
+        assert!(reports_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
 
         cluster.kill(0);
-        start(&mut cluster, 1..3);
+        start_each(&mut cluster, 1..3);
         cluster.run_for(WHILE);
         assert_eq!(fenced(&cluster, 3), [1, 2]);
         (1..3).for_each(|machine| cluster.resume(machine));
@@ -225,15 +166,15 @@ fn r110_a_recovery_does_not_begin_while_the_old_leader_calls() {
     cluster.start(2);
     cluster.run_for(WHILE);
     assert!(
-        problem(&cluster, 2).contains("still has a leader"),
+        why_not_ready(&cluster, 2).contains("still has a leader"),
         "{}",
-        problem(&cluster, 2)
+        why_not_ready(&cluster, 2)
     );
     assert!(warning(&cluster, 0, WarningKind::OtherCluster).contains("stop that node now"));
     // Neither does an ordinary election let it begin.
     cluster.start(cluster.leader().unwrap());
     cluster.run_for(WHILE);
-    assert!(has(&mut cluster, 0, "old") && !is_ready(&cluster, 2));
+    assert!(has(&mut cluster, 0, "old") && !reports_ready(&cluster, 2));
 
     cluster.kill(1);
     wait_for(&mut cluster, [2]);
@@ -243,9 +184,9 @@ fn r110_a_recovery_does_not_begin_while_the_old_leader_calls() {
 #[test]
 fn r110_a_successor_without_a_leader_fences_nobody() {
     let mut cluster = recovered_with_new_members(7);
-    kill(&mut cluster, 3..5);
+    kill_each(&mut cluster, 3..5);
     cluster.run_for(WHILE);
-    start(&mut cluster, 1..3);
+    start_each(&mut cluster, 1..3);
     cluster.run_for(WHILE);
     write(&mut cluster, 1, "old");
     cluster.start(3);
@@ -279,20 +220,20 @@ fn r110_only_the_answer_to_a_call_from_the_address_of_a_member_fences() {
 fn r110_a_second_recovery_supersedes_both_earlier_clusters_and_a_drill_of_it_none() {
     for succession in [Succession::Superseding, Succession::Independent] {
         let mut cluster = recovered_with_new_members(9);
-        kill(&mut cluster, [0, 3, 4]);
+        kill_each(&mut cluster, [0, 3, 4]);
         cluster.succession = Some(succession);
         cluster.recover(0);
         list(&mut cluster, 0, &[]);
         cluster.start(0);
         wait_for(&mut cluster, [0]);
-        start(&mut cluster, 1..5);
+        start_each(&mut cluster, 1..5);
         cluster.run_for(WHILE);
         let count = if succession == Succession::Superseding {
             4
         } else {
             0
         };
-        assert!(is_ready(&cluster, 0) && fenced(&cluster, 5).len() == count);
+        assert!(reports_ready(&cluster, 0) && fenced(&cluster, 5).len() == count);
     }
 }
 
@@ -306,15 +247,15 @@ fn r110_a_superseding_restore_fences_although_its_backup_knows_no_present_member
         wait_for(&mut cluster, [machine]);
         cluster.run_for(WHILE);
     }
-    kill(&mut cluster, 0..3);
+    kill_each(&mut cluster, 0..3);
     cluster.succession = Some(Succession::Superseding);
     cluster.restore_from(0, Some(1), &backup);
     list(&mut cluster, 0, &[]);
     cluster.start(0);
     wait_for(&mut cluster, [0]);
-    start(&mut cluster, 1..3);
+    start_each(&mut cluster, 1..3);
     cluster.run_for(WHILE);
-    assert!(is_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
+    assert!(reports_ready(&cluster, 0) && fenced(&cluster, 3) == [1, 2]);
 }
 
 #[test]
@@ -341,7 +282,7 @@ fn r110_a_site_that_returns_after_a_recovery_is_fenced_through_the_addresses_of_
     assert!(has(&mut cluster, 3, "old") && !has(&mut cluster, 3, "first site"));
 
     // The operator decides for the first site after all.
-    kill(&mut cluster, 3..6);
+    kill_each(&mut cluster, 3..6);
     (0..3).for_each(|machine| cluster.resume(machine));
     wait_for(&mut cluster, 0..3);
     assert!(has(&mut cluster, 0, "first site"));
@@ -375,7 +316,7 @@ fn r109_a_rolled_back_founder_is_fenced_by_the_quorum() {
     for seed in 0..12 {
         let mut cluster = Cluster::new(vec![config(1, &[]), joiner(2, 1), joiner(3, 1)], 40 + seed);
         cluster.has_wall_clocks = true;
-        start(&mut cluster, 0..3);
+        start_each(&mut cluster, 0..3);
         wait_for(&mut cluster, [0]);
         write(&mut cluster, 0, "old");
         let older = cluster.files(0);
@@ -424,7 +365,7 @@ fn r109_a_rolled_back_first_site_does_not_stop_the_second() {
         for (machine, files) in older.into_iter().enumerate() {
             cluster.put_files(machine, files);
         }
-        start(&mut cluster, 0..3);
+        start_each(&mut cluster, 0..3);
         wait_for(&mut cluster, 0..3);
         write(&mut cluster, 0, "copy");
         cluster.run_for(Duration::from_millis(500 + seed * 400));
@@ -448,7 +389,7 @@ fn r109_a_node_ignores_a_majority_of_copies_from_before_a_change_of_members() {
     for (machine, files) in older {
         cluster.put_files(machine, files);
     }
-    start(&mut cluster, 1..3);
+    start_each(&mut cluster, 1..3);
     wait_for(&mut cluster, 1..3);
     write(&mut cluster, 1, "copy");
     cluster.rejoin(0);
@@ -461,7 +402,7 @@ fn r109_a_node_ignores_a_majority_of_copies_from_before_a_change_of_members() {
             .is_err()
     );
     assert!(has(&mut cluster, 1, "copy"));
-    kill(&mut cluster, 1..3);
+    kill_each(&mut cluster, 1..3);
     cluster.recover(0);
     list(&mut cluster, 0, &[]);
     cluster.start(0);

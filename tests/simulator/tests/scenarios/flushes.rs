@@ -6,50 +6,17 @@ use raftkv_protocol::{
     Answer, Command, Condition, Consistency, ErrorCode, Keys, Op, RepairStep, Revision, Shape, Txn,
 };
 
-use super::cluster::{Cluster, Moves, code, config, delete, found, get, put, put_if, put_with_ttl};
+use super::steps::{
+    Cluster, Moves, code, config, delete, found, get, hashes_agree, put, put_if, put_with_ttl, tiny,
+    write_many, write_request,
+};
 use raftkv_core::replica::{NodeConfig, RetentionConfig};
-use raftkv_core::store::StoreConfig;
-use raftkv_core::store::history::HistoryLimits;
-
-/// Tiny limits: nearly every batch fills a memtable, and memory keeps nothing that is flushed.
-pub(super) fn tiny(number: usize) -> NodeConfig {
-    NodeConfig {
-        store: StoreConfig {
-            memtables_bytes: 1600,
-            cache_bytes: 1000,
-        },
-        retention: RetentionConfig {
-            freeze_log_bytes: 1000,
-            log_tail_bytes: 500,
-            log_tail_entries: 5,
-            history: HistoryLimits {
-                max_age_us: u64::MAX,
-                max_events: 40,
-                max_bytes: u64::MAX,
-            },
-            reserve_bytes: 1000,
-            ..RetentionConfig::default()
-        },
-        ..config(number, &[1, 2, 3])
-    }
-}
 
 fn ready() -> Cluster {
     let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 7);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);
     cluster
-}
-
-pub(super) fn write_many(cluster: &mut Cluster, machines: &[usize], count: usize) {
-    for number in 0..count {
-        let key = format!("key{}", number % 10);
-        let answer = cluster.call(
-            machines[number % machines.len()],
-            put(&key, &format!("value{number}")),
-        );
-        assert!(answer.outcome.is_ok(), "{answer:?}");
-    }
 }
 
 fn value(cluster: &mut Cluster, key: &str) -> (String, u64) {
@@ -367,12 +334,10 @@ fn a_follower_reads_nothing_from_disk_for_a_transaction_that_only_reads() {
         then: vec![get],
         ..Txn::default()
     };
-    let answer = cluster
-        .call(leader, super::tenure::write(&Command::Txn(txn)))
-        .outcome;
+    let answer = cluster.call(leader, write_request(&Command::Txn(txn))).outcome;
     assert!(
         matches!(&answer, Ok(Answer::Txn(result)) if result.results.len() == 1),
         "{answer:?}"
     );
-    cluster.run_until("equal states", super::snapshots::hashes_agree);
+    cluster.run_until("equal states", hashes_agree);
 }

@@ -6,17 +6,10 @@ use raftkv_core::replica::{Finding, Hashes, Quarantine};
 use raftkv_protocol::{Consistency, ErrorCode, Force, MemberCommand, Request};
 use raftkv_raft::{Index, RoleName};
 
-use super::cluster::{Cluster, code, config, found, get, name};
-use super::flushes::write_many;
-use super::members::{add_held, is_ready, joiner, refusal, three_and, voters, write};
-use super::snapshots::ready;
-
-pub(super) fn removed_by_force(number: usize) -> Request {
-    Request::Member(MemberCommand::Remove {
-        name: name(number),
-        force: Force::Yes,
-    })
-}
+use super::steps::{
+    Cluster, add_held, code, config, found, get, is_ready, joiner, name, ready, refusal, removed_by_force,
+    three_and, voters, write, write_many,
+};
 
 fn promoted_by_force(number: usize) -> Request {
     Request::Member(MemberCommand::Promote {

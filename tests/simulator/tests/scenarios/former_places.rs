@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, Moves, address, config, name};
-use super::fencing::{is_fenced, site};
-use super::members::{add, joiner, remove, transfer};
-use super::standing::{WHILE, has, is_ready, list, move_node3, problem, wait_for, write};
+use super::steps::{
+    Cluster, Moves, WHILE, add, address, config, has, is_fenced, joiner, list, move_node3, name, remove,
+    reports_ready, site, transfer, wait_for, why_not_ready, write,
+};
 
 /// Runs a restore of the cluster, or an unrelated one, alone on the third machine.
 fn reuse_the_third_machine(cluster: &mut Cluster, is_drill: bool) {
@@ -47,7 +47,7 @@ fn r110_a_new_member_ignores_the_machine_of_a_removed_founder() {
         }
         cluster.run_for(WHILE);
         assert!(!is_fenced(&cluster, 3) && has(&mut cluster, 2, "other"));
-        assert!(is_ready(&cluster, 3));
+        assert!(reports_ready(&cluster, 3));
         let warnings = |machine| cluster.node(machine).warnings(cluster.now);
         let mut all = [2, 3].into_iter().flat_map(warnings);
         assert!(restarts || all.all(|warning| !warning.text.contains("another cluster")));
@@ -63,7 +63,7 @@ fn r110_a_member_that_has_missed_a_move_catches_up_beside_a_drill() {
     cluster.set_delays(delay_the_members);
     cluster.start(1);
     cluster.run_for(WHILE);
-    assert!((0..4).all(|machine| is_ready(&cluster, machine)));
+    assert!((0..4).all(|machine| reports_ready(&cluster, machine)));
 }
 
 /// Moves a node, and runs until the first machine has stored its address.
@@ -104,7 +104,7 @@ fn r108_a_leader_of_an_older_release_moves_no_member_back() {
     cluster.run_for(WHILE);
     cluster.start(3);
     cluster.run_for(WHILE);
-    assert!(problem(&cluster, 3).contains("node3 has moved to 127.0.0.1:7005"));
+    assert!(why_not_ready(&cluster, 3).contains("node3 has moved to 127.0.0.1:7005"));
     cluster.start(4);
     cluster.run_for(WHILE);
     write(&mut cluster, 4, "moved");

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::Consistency;
-
-use super::cluster::{Cluster, Moves, address, code, config, found, get, name};
-use super::members::{add, is_ready, joiner, remove, voters, why_not_ready, write};
+use super::steps::{
+    Cluster, Moves, add, address, code, config, has, is_ready, joiner, name, remove, voters, why_not_ready,
+    write,
+};
 use raftkv_core::internal::{FOUNDING_WAIT, ReplicaSettings};
 use raftkv_core::replica::{LogEvent, NodeConfig, WarningKind};
 
@@ -50,10 +50,6 @@ fn foundings(cluster: &Cluster) -> usize {
     events
         .filter(|(_, event)| matches!(event, LogEvent::Bootstrapped(_)))
         .count()
-}
-
-fn has(cluster: &mut Cluster, machine: usize, key: &str) -> bool {
-    found(&cluster.call(machine, get(key, Consistency::Linearizable))).is_some()
 }
 
 fn warns_of_another_cluster(cluster: &Cluster, machine: usize) -> bool {

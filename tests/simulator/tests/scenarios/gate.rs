@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Gate, Outage, Output};
-use raftkv_protocol::{Consistency, ErrorCode, KeySpan, Request, Revision, WatchRequest, WatchStart};
+use raftkv_core::internal::{Gate, Outage};
+use raftkv_protocol::{Consistency, ErrorCode};
 
-use super::cluster::{Cluster, Moves, code, config, found, get, name, put};
-use super::members::{add_held, joiner, three_and, write};
+use super::steps::{
+    Cluster, Moves, add_held, assert_refuses_at_once, code, config, ends_of_watches, found, get, joiner,
+    name, put, three_and, write,
+};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -18,29 +20,6 @@ fn wait_for(cluster: &mut Cluster, machine: usize, expected: Gate) {
     cluster.run_until(&format!("{expected:?}"), |cluster| {
         gate(cluster, machine) == expected
     });
-}
-
-pub(super) fn ends_of_watches(cluster: &mut Cluster, machine: usize) -> usize {
-    let outputs = cluster.take_unanswered(machine).into_iter();
-    outputs
-        .filter(|output| matches!(output, Output::EndWatches(_)))
-        .count()
-}
-
-/// Checks that a write, a read and a watch are refused without any wait.
-pub(super) fn assert_refuses_at_once(cluster: &mut Cluster, machine: usize, expected: ErrorCode) {
-    let watch = Request::Watch(WatchRequest {
-        start: WatchStart::Revision(Revision(1)),
-        ..WatchRequest::new(KeySpan::all())
-    });
-    for request in [put("k", "refused"), get("k", Consistency::Linearizable), watch] {
-        let token = cluster.ask(machine, request.clone());
-        assert_eq!(
-            cluster.answer(token).map(code),
-            Some(Some(expected)),
-            "{request:?}"
-        );
-    }
 }
 
 fn assert_serves_stale_reads(cluster: &mut Cluster, machine: usize) {

@@ -7,8 +7,7 @@ use raftkv_protocol::{
     WatchRequest, WatchStart,
 };
 
-use super::cluster::{Cluster, code, config};
-use super::members::{is_ready, write};
+use super::steps::{Cluster, code, config, is_ready, write};
 use raftkv_core::membership::{FIRST_EPOCH, Membership};
 
 /// A cluster of one with three keys. With `bootstrapped`, its directory already holds this configuration.

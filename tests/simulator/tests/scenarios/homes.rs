@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use raftkv_protocol::Request;
 
-use super::cluster::{Cluster, config};
-use super::fencing::{give_names, is_fenced, join_through, recovered, recovered_with_new_members};
-use super::standing::{WHILE, damage, has, list, problem, wait_for, write};
+use super::steps::{
+    Cluster, WHILE, config, damage, give_names, has, is_fenced, join_through, list, recovered,
+    recovered_with_new_members, wait_for, why_not_ready, write,
+};
 
 #[test]
 fn r110_an_empty_node_waits_for_the_cluster_of_its_flags() {
@@ -33,7 +34,7 @@ fn r110_an_empty_node_waits_for_the_cluster_of_its_flags() {
             members.any(|member| member.identity == cluster.node(0).identity())
         };
         assert!(first(&cluster, 1) == former && !has_it(&cluster, 1), "{way}");
-        let names_a_caller = problem(&cluster, 0).contains("use --join 127.0.0.1:7002");
+        let names_a_caller = why_not_ready(&cluster, 0).contains("use --join 127.0.0.1:7002");
         assert_eq!(names_a_caller, way == "join");
         (3..5).for_each(|machine| cluster.start(machine));
         cluster.run_until("its own cluster admits it", |cluster| has_it(cluster, 3));
@@ -53,9 +54,9 @@ fn r110_a_damaged_node_does_not_join_the_predecessor_of_its_files() {
         cluster.run_for(WHILE * 2);
         assert_eq!(cluster.remains(1).membership.members, members);
         assert!(
-            problem(&cluster, 0).contains("`server recover"),
+            why_not_ready(&cluster, 0).contains("`server recover"),
             "{}",
-            problem(&cluster, 0)
+            why_not_ready(&cluster, 0)
         );
     }
 }
@@ -100,7 +101,11 @@ fn an_empty_node_rejoins_if_its_cluster_has_left_all_addresses_of_its_flags() {
         cluster.wipe(0);
         cluster.start(0);
         cluster.run_for(WHILE);
-        assert_eq!(problem(&cluster, 0), "", "{has_peers} {is_recorded} {rounds}");
+        assert_eq!(
+            why_not_ready(&cluster, 0),
+            "",
+            "{has_peers} {is_recorded} {rounds}"
+        );
         assert!(has(&mut cluster, 0, "kept"));
     }
 }
@@ -112,7 +117,7 @@ fn an_empty_member_of_a_successor_learns_of_its_place_by_asking() {
     cluster.wipe(0);
     cluster.start(0);
     cluster.run_for(Duration::from_secs(1));
-    assert!(cluster.is_formed(0) || problem(&cluster, 0).contains("rejoins its cluster"));
+    assert!(cluster.is_formed(0) || why_not_ready(&cluster, 0).contains("rejoins its cluster"));
 }
 
 #[test]
@@ -161,9 +166,9 @@ fn an_empty_node_says_that_the_cluster_of_its_peers_is_fenced() {
     for _ in 0..3 {
         cluster.run_for(WHILE);
         assert!(
-            problem(&cluster, 0).contains("is fenced: follow its status"),
+            why_not_ready(&cluster, 0).contains("is fenced: follow its status"),
             "{}",
-            problem(&cluster, 0)
+            why_not_ready(&cluster, 0)
         );
     }
 }

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use raftkv_protocol::{Address, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, PeerMessage};
 
-use super::cluster::{Cluster, Moves, address, code, config, name};
-use super::members::{add_held, is_ready, joiner, remove, replace, three_and, why_not_ready, write};
+use super::steps::{
+    Cluster, Moves, add_held, address, code, config, is_ready, joiner, name, remove, replace, three_and,
+    why_not_ready, write,
+};
 use raftkv_core::replica::LogEvent;
 
 fn count(cluster: &Cluster, machine: usize, wanted: &LogEvent) -> usize {

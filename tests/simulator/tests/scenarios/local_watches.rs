@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::Revision;
 
-use super::cluster::{Cluster, Moves, delete, put};
-use super::flushes::{tiny, write_many};
+use super::steps::{Cluster, Moves, delete, put, tiny, write_many};
 
 const SECOND: Duration = Duration::from_secs(1);
 

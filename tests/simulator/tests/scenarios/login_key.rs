@@ -1,27 +1,9 @@
 //! The key of login tokens in backups, and its renewal.
 
-use raftkv_protocol::{
-    Answer, AuthCommand, BackupRequest, CheckedCommand, Guard, Password, ROOT, Request, SigningKey,
-};
+use raftkv_protocol::{Answer, AuthCommand, BackupRequest, Request, SigningKey};
 
-use super::cluster::{Cluster, Moves, code, put};
+use super::steps::{Cluster, KEY, Moves, change_auth, code, enable_users, put};
 use raftkv_core::store::snapshot::Contents;
-
-const KEY: SigningKey = SigningKey([7; 32]);
-
-fn change(cluster: &mut Cluster, command: AuthCommand) {
-    let mut command = CheckedCommand::auth(command);
-    command.set_guard(&Guard::Node);
-    assert_eq!(code(&cluster.call(0, Request::Write(command))), None);
-}
-
-pub(super) fn enable_users(cluster: &mut Cluster) {
-    let (name, password) = (ROOT.to_owned(), Password::Never);
-    change(cluster, AuthCommand::AddUser { name, password });
-    let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
-    change(cluster, AuthCommand::GrantRole { user, role });
-    change(cluster, AuthCommand::Enable(KEY));
-}
 
 fn with_users(seed: u64) -> Cluster {
     let mut cluster = Cluster::ready(seed);
@@ -62,10 +44,10 @@ fn only_a_member_gets_the_key_in_a_backup() {
 fn a_renewal_neither_replaces_a_private_key_nor_enables_authentication() {
     let mut cluster = with_users(2);
     for expected in [Some(&KEY), None] {
-        change(&mut cluster, AuthCommand::RenewKey(SigningKey([8; 32])));
+        change_auth(&mut cluster, AuthCommand::RenewKey(SigningKey([8; 32])));
         cluster.run_for(std::time::Duration::from_secs(1));
         let users = cluster.node(0).store().unwrap().auth();
         assert_eq!((users.signing_key(), users.has_exposed_key()), (expected, false));
-        change(&mut cluster, AuthCommand::Disable);
+        change_auth(&mut cluster, AuthCommand::Disable);
     }
 }

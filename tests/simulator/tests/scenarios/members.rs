@@ -3,115 +3,23 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, Answer, Consistency, ErrorCode, Force, KeySpan, Member, MemberCommand, MembershipMessage,
-    MembershipStatus, MembershipStatusReply, NodeName, PeerMessage, Promotion, Request, Response, Revision,
+    Address, Answer, Consistency, ErrorCode, KeySpan, Member, MemberCommand, MembershipMessage,
+    MembershipStatus, MembershipStatusReply, PeerMessage, Promotion, Request, Response, Revision,
     WatchRequest, WatchStart,
 };
 use raftkv_raft::Transition;
 
-use super::cluster::{Cluster, Moves, address, code, config, found, get, name, put};
-use super::flushes::{tiny, write_many};
+use super::steps::{
+    Cluster, Moves, add, add_held, address, code, config, found, get, is_ready, joiner, name, promote, put,
+    refusal, remove, replace, three_and, tiny, transfer, voters, why_not_ready, write, write_many,
+};
 use raftkv_core::replica::{LogEvent, NodeConfig};
-
-/// Settings of a node that sends join requests to `at`.
-pub(super) fn joiner(number: usize, at: usize) -> NodeConfig {
-    NodeConfig {
-        join: Some(address(at)),
-        ..config(number, &[])
-    }
-}
-
-/// Three ready members, and machines for `later` nodes that are off.
-pub(super) fn three_and(later: Vec<NodeConfig>, seed: u64) -> Cluster {
-    let mut configs: Vec<NodeConfig> = (1..=3).map(|number| config(number, &[1, 2, 3])).collect();
-    configs.extend(later);
-    let mut cluster = Cluster::new(configs, seed);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("three are ready", |cluster| {
-        (0..3).all(|machine| is_ready(cluster, machine))
-    });
-    cluster
-}
-
-pub(super) fn is_ready(cluster: &Cluster, machine: usize) -> bool {
-    cluster.is_up(machine) && cluster.node(machine).status(cluster.now).ready
-}
-
-pub(super) fn why_not_ready(cluster: &Cluster, machine: usize) -> String {
-    let status = cluster.node(machine).status(cluster.now);
-    status.not_ready_because.unwrap_or_default()
-}
-
-pub(super) fn add(name: NodeName) -> Request {
-    added_as(name, Promotion::CaughtUp)
-}
-
-/// Request to add a node that stays a learner until it is promoted.
-pub(super) fn add_held(name: NodeName) -> Request {
-    added_as(name, Promotion::Asked)
-}
-
-fn added_as(name: NodeName, promotion: Promotion) -> Request {
-    Request::Member(MemberCommand::Add {
-        name,
-        address: None,
-        promotion,
-    })
-}
-
-pub(super) fn remove(name: NodeName) -> Request {
-    let force = Force::No;
-    Request::Member(MemberCommand::Remove { name, force })
-}
-
-pub(super) fn replace(name: NodeName) -> Request {
-    let force = Force::No;
-    Request::Member(MemberCommand::Replace { name, force })
-}
-
-pub(super) fn promote(name: NodeName) -> Request {
-    let force = Force::No;
-    Request::Member(MemberCommand::Promote { name, force })
-}
-
-pub(super) fn transfer(to: Option<NodeName>) -> Request {
-    Request::Member(MemberCommand::TransferLeader { to })
-}
 
 fn members(response: &Response) -> Vec<Member> {
     match &response.outcome {
         Ok(Answer::Members(members)) => members.clone(),
         other => panic!("expected the members, got {other:?}"),
     }
-}
-
-pub(super) fn refusal(response: &Response) -> &str {
-    assert_eq!(
-        code(response),
-        Some(ErrorCode::MembershipRefused),
-        "{:?}",
-        response.outcome
-    );
-    &response.outcome.as_ref().unwrap_err().message
-}
-
-/// Names of the voters in the leader's configuration.
-pub(super) fn voters(cluster: &Cluster) -> Vec<String> {
-    let Some(leader) = cluster.leader() else {
-        return Vec::new();
-    };
-    let is_joint = cluster
-        .node(leader)
-        .raft()
-        .is_some_and(|raft| raft.configuration().outgoing.is_some());
-    let members = cluster.node(leader).status(cluster.now).members;
-    let voters = members.iter().filter(|member| member.voter && !is_joint);
-    voters.map(|member| member.name.to_string()).collect()
-}
-
-pub(super) fn write(cluster: &mut Cluster, machine: usize, key: &str) {
-    let response = cluster.call(machine, put(key, "v"));
-    assert_eq!(code(&response), None, "{:?}", response.outcome);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::Consistency;
 
-use super::cluster::{Cluster, config, found, get, put};
+use super::steps::{Cluster, config, found, get, put};
 use raftkv_core::replica::{MemoryDefaults, NodeConfig};
 use raftkv_core::store::StoreConfig;
 

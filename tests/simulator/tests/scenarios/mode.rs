@@ -2,9 +2,7 @@
 
 use raftkv_protocol::{Consistency, ErrorCode};
 
-use super::cluster::{Cluster, Moves, config, get, put};
-use super::divergence::quarantined;
-use super::flushes::write_many;
+use super::steps::{Cluster, Moves, config, get, put, quarantined, write_many};
 use raftkv_core::internal::{Mode, Outage};
 
 fn mode(cluster: &Cluster, machine: usize) -> Mode {

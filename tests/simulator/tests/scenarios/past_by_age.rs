@@ -8,12 +8,14 @@ use raftkv_protocol::{
     Revision,
 };
 
-use super::cluster::{Cluster, Moves, code, config, delete, put};
+use super::steps::{
+    Cluster, Moves, NEW_YEAR_US, code, delete, put, start_with_wall_clock, timed, tiny, usual, warning_after,
+    write_many,
+};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::{NodeConfig, RetentionConfig};
 use raftkv_core::store::history::HistoryLimits;
 
-pub(super) const NEW_YEAR_US: u64 = 1_767_225_600_000_000;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn ago(cluster: &mut Cluster, machine: usize, ago: Duration) -> Response {
@@ -30,30 +32,6 @@ fn values(response: &Response) -> Vec<&[u8]> {
     kvs.iter().map(|kv| &kv.record.value[..]).collect()
 }
 
-/// A cluster whose machines know the wall-clock time from the start.
-pub(super) fn timed(configs: Vec<NodeConfig>) -> Cluster {
-    let mut cluster = Cluster::new(configs, 5);
-    for machine in 0..3 {
-        start(&mut cluster, machine);
-    }
-    cluster.run_until("all nodes are ready", Cluster::all_ready);
-    cluster
-}
-
-fn start(cluster: &mut Cluster, machine: usize) {
-    cluster.start(machine);
-    cluster.tell(
-        machine,
-        Input::WallClock {
-            origin_us: NEW_YEAR_US,
-        },
-    );
-}
-
-pub(super) fn usual() -> Vec<NodeConfig> {
-    (1..=3).map(|number| config(number, &[1, 2, 3])).collect()
-}
-
 #[test]
 fn time_without_a_leader_counts_and_every_node_answers_alike() {
     let mut cluster = timed(usual());
@@ -63,7 +41,7 @@ fn time_without_a_leader_counts_and_every_node_answers_alike() {
     cluster.run_for(SECOND);
     (0..3).for_each(|machine| cluster.kill(machine));
     cluster.run_for(20 * SECOND);
-    (0..3).for_each(|machine| start(&mut cluster, machine));
+    (0..3).for_each(|machine| start_with_wall_clock(&mut cluster, machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);
     for machine in 0..3 {
         assert_eq!(values(&ago(&mut cluster, machine, 5 * SECOND)), [b"new"]);
@@ -84,7 +62,7 @@ fn a_member_that_restarts_in_an_idle_cluster_learns_the_time() {
     cluster.run_for(60 * SECOND);
     let follower = cluster.follower();
     cluster.kill(follower);
-    start(&mut cluster, follower);
+    start_with_wall_clock(&mut cluster, follower);
     cluster.run_for(10 * SECOND);
     assert_eq!(values(&ago(&mut cluster, follower, 20 * SECOND)), [b"new"]);
     assert_eq!(values(&ago(&mut cluster, follower, 80 * SECOND)), [b"old"]);
@@ -155,7 +133,7 @@ fn a_deleted_value_can_not_be_read_for_longer_than_history_is_kept() {
 #[test]
 fn default_limits_wait_for_a_client_that_compacts_also_at_the_next_leader() {
     for are_defaults in [true, false] {
-        let configs = (1..=3).map(super::flushes::tiny).map(|mut config| {
+        let configs = (1..=3).map(tiny).map(|mut config| {
             config.retention.history.max_age_us = 2_000_000;
             config.retention.history.max_events = 5;
             config
@@ -167,11 +145,11 @@ fn default_limits_wait_for_a_client_that_compacts_also_at_the_next_leader() {
         cluster.call(0, put("key", "value"));
         let compact = CheckedCommand::new(&Command::Compact { oldest: Revision(2) }, &Default::default());
         assert_eq!(code(&cluster.call(1, Request::Write(compact.unwrap()))), None);
-        super::flushes::write_many(&mut cluster, &[0], 50);
+        write_many(&mut cluster, &[0], 50);
         (0..3).for_each(|machine| cluster.kill(machine));
         (0..3).for_each(|machine| cluster.start(machine));
         cluster.run_until("all nodes are ready", Cluster::all_ready);
-        super::flushes::write_many(&mut cluster, &[0], 50);
+        write_many(&mut cluster, &[0], 50);
         cluster.run_for(4 * SECOND);
         let oldest = cluster.node(2).store().unwrap().oldest_kept();
         assert_eq!(oldest, Revision(if are_defaults { 2 } else { 102 }));
@@ -180,7 +158,7 @@ fn default_limits_wait_for_a_client_that_compacts_also_at_the_next_leader() {
 
 #[test]
 fn every_five_minutes_history_is_trimmed_to_a_number_of_revisions() {
-    let configs = (1..=3).map(super::flushes::tiny).map(|mut config| {
+    let configs = (1..=3).map(tiny).map(|mut config| {
         config.retention.history.max_events = u64::MAX;
         config
     });
@@ -189,7 +167,7 @@ fn every_five_minutes_history_is_trimmed_to_a_number_of_revisions() {
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);
     for (seconds, oldest) in [(280, 1), (30, 91), (260, 91), (40, 191)] {
-        super::flushes::write_many(&mut cluster, &[0], 50);
+        write_many(&mut cluster, &[0], 50);
         cluster.run_for(seconds * SECOND);
         assert_eq!(cluster.node(0).store().unwrap().oldest_kept(), Revision(oldest));
     }
@@ -197,7 +175,6 @@ fn every_five_minutes_history_is_trimmed_to_a_number_of_revisions() {
 
 #[test]
 fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
-    use super::archiving::warning_after;
     let warning = |cluster: &mut Cluster| warning_after(cluster, 6, raftkv_core::replica::WarningKind::Clock);
     let mut cluster = timed(usual());
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
@@ -217,6 +194,6 @@ fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
     }
     cluster.kill(follower);
     cluster.run_for(60 * SECOND);
-    start(&mut cluster, follower);
+    start_with_wall_clock(&mut cluster, follower);
     assert!(warning(&mut cluster).is_empty());
 }

@@ -9,8 +9,7 @@ use raftkv_protocol::{
     ReadBasis, Request, Response, Revision, Shape,
 };
 
-use super::cluster::{Cluster, Moves, code, delete, put};
-use super::flushes::{tiny, write_many};
+use super::steps::{Cluster, Moves, code, delete, put, tiny, write_many};
 use raftkv_core::client::ClientKey;
 use raftkv_core::internal::MAX_RANGE_READS;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, Moves};
+use super::steps::{Cluster, Moves, why_not_ready};
 use raftkv_core::internal::{Input, Output};
 
 /// Runs for this number of seconds, in which the probes of `machine` are answered or not. Returns the number of its
@@ -35,11 +35,6 @@ fn probe_for(
     (count, lines)
 }
 
-fn reason(cluster: &Cluster, machine: usize) -> String {
-    let status = cluster.node(machine).status(cluster.now);
-    status.not_ready_because.unwrap_or_default()
-}
-
 #[test]
 fn members_that_are_heard_are_not_probed() {
     let mut cluster = Cluster::ready(1);
@@ -54,7 +49,7 @@ fn only_members_that_run_and_stay_silent_prove_a_closed_port() {
     let closed = cluster.follower();
     let own = &cluster.settings(closed).introduction.address;
     let explanation = format!("cannot reach this node at {own}");
-    let is_explained = |cluster: &Cluster| reason(cluster, closed).contains(&explanation);
+    let is_explained = |cluster: &Cluster| why_not_ready(cluster, closed).contains(&explanation);
     cluster.isolate(closed);
     probe_for(&mut cluster, closed, 20, false);
     assert!(!is_explained(&cluster), "the others may be down");
@@ -62,7 +57,7 @@ fn only_members_that_run_and_stay_silent_prove_a_closed_port() {
     assert!(!is_explained(&cluster), "they may have just started");
 
     let (_, lines) = probe_for(&mut cluster, closed, 20, true);
-    assert!(is_explained(&cluster) && reason(&cluster, closed).starts_with("no leader is known"));
+    assert!(is_explained(&cluster) && why_not_ready(&cluster, closed).starts_with("no leader is known"));
     assert_eq!(lines.len(), 2, "one line for each member: {lines:?}");
     probe_for(&mut cluster, closed, 5, false);
     assert!(!is_explained(&cluster), "they have stopped");
@@ -71,5 +66,5 @@ fn only_members_that_run_and_stay_silent_prove_a_closed_port() {
     assert!(is_explained(&cluster));
     cluster.rejoin(closed);
     cluster.run_for(Duration::from_millis(2100));
-    assert_eq!(reason(&cluster, closed), "");
+    assert_eq!(why_not_ready(&cluster, closed), "");
 }

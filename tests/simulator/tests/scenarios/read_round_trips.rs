@@ -5,8 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::Consistency;
 use raftkv_raft::Time;
 
-use super::cluster::{Cluster, config, found, get, name, put};
-use super::members::{add_held, is_ready, joiner};
+use super::steps::{Cluster, add_held, config, found, get, is_ready, joiner, name, put};
 use raftkv_core::replica::{NodeConfig, Token};
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);

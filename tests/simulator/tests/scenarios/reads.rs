@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, Consistency, ErrorCode, ReadBasis};
 
-use super::cluster::{Cluster, Moves, code, config, delete, found, get, put};
+use super::steps::{Cluster, Moves, code, config, delete, found, get, put};
 use raftkv_core::replica::{NodeConfig, RetentionConfig};
 
 #[test]

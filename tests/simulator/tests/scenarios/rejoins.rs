@@ -7,10 +7,9 @@ use raftkv_protocol::{
     RepairStep, Request, RosterChange, RosterRequest, VersionMessage,
 };
 
-use super::cluster::{Cluster, Moves, code, config, found, get, name};
-use super::members::{
-    add, add_held, is_ready, joiner, refusal, remove, replace, three_and, transfer, voters, why_not_ready,
-    write,
+use super::steps::{
+    Cluster, Moves, add, add_held, code, config, found, get, is_ready, joiner, name, refusal, remove,
+    replace, three_and, transfer, voters, why_not_ready, write,
 };
 use raftkv_core::replica::{DamagedFiles, DataLoss, LogEvent, WarningKind};
 

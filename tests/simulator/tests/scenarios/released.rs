@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftkv_protocol::{Consistency, RepairKind, RepairStep, Request, Response, Revision};
 use raftkv_raft::{Fetch, FetchPurpose, Index, Time};
 
-use super::cluster::{Cluster, Moves, address, config, found, get, put};
+use super::steps::{Cluster, Moves, address, config, found, get, put};
 use raftkv_core::internal::{Output, access};
 use raftkv_core::log::LogDamage;
 use raftkv_core::replica::{DamageRecord, Effect, Event, Hop, Node, Token, WarningKind};

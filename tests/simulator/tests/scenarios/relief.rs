@@ -5,16 +5,15 @@ use std::time::Duration;
 use raftkv_protocol::{Condition, ErrorCode, KeySpan, MemberCommand, RangeRequest, Request};
 use raftkv_raft::Transition;
 
-use super::cluster::{Cluster, Moves, code, config, name, put, put_if};
-use super::flushes::{tiny, write_many};
-use super::forced::removed_by_force;
-use super::snapshots::{hashes_agree, installs};
+use super::steps::{
+    Cluster, FOR_GOOD, Moves, code, config, elections, hashes_agree, installs, is_flush, load, name, put,
+    put_if, removed_by_force, tiny, write_many,
+};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::{LogEvent, NodeConfig};
 
 const HARDLY_ANY: u64 = 1 << 20;
 const PLENTY: u64 = 1 << 40;
-pub(super) const FOR_GOOD: Duration = Duration::from_secs(1_000_000);
 
 /// A cluster whose members have reported their free disk space.
 fn ready(seed: u64) -> Cluster {
@@ -22,13 +21,6 @@ fn ready(seed: u64) -> Cluster {
     (0..3).for_each(|machine| cluster.measure(machine, PLENTY));
     cluster.run_for(Duration::from_secs(3));
     cluster
-}
-
-pub(super) fn elections(cluster: &Cluster) -> usize {
-    let is_election = |(_, log_event): &&(usize, LogEvent)| {
-        matches!(log_event, LogEvent::Transition(Transition::Elected { .. }))
-    };
-    cluster.log_events.iter().filter(is_election).count()
 }
 
 #[test]
@@ -161,20 +153,8 @@ fn started(settings: impl Fn(usize) -> NodeConfig) -> Cluster {
     Cluster::ready_with((1..=3).map(settings).collect(), 6)
 }
 
-pub(super) fn is_flush(event: &Input) -> bool {
-    matches!(event, Input::MemtableFlushed { .. })
-}
-
 fn is_snapshot_read(event: &Input) -> bool {
     matches!(event, Input::SnapshotOpened { .. } | Input::PartRead { .. })
-}
-
-/// Sends ten writes of new keys each second, without waiting for their answers.
-pub(super) fn load(cluster: &mut Cluster, via: usize, seconds: u64) {
-    for _ in 0..10 * seconds {
-        cluster.ask(via, put(&format!("at{}", cluster.now.0), "value"));
-        cluster.run_for(Duration::from_millis(100));
-    }
 }
 
 /// Checks that leadership leaves this node once, and that writes succeed again.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, Force, LeaseId, MemberCommand, Request};
 
-use super::cluster::{Cluster, Moves, config, name, put};
-use super::tenure::{granted, lease, write};
+use super::steps::{Cluster, Moves, config, granted, lease, name, put, with_lease, write_request};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::Token;
 
@@ -13,14 +12,6 @@ use raftkv_core::replica::Token;
 const AT_ONCE: Duration = Duration::from_millis(2);
 
 const SECOND: Duration = Duration::from_secs(1);
-
-/// A cluster with one lease, and its leader.
-pub(super) fn with_lease(seed: u64, ttl_ms: u64) -> (Cluster, usize, LeaseId) {
-    let mut cluster = Cluster::ready(seed);
-    let id = granted(&cluster.call(0, write(&Command::GrantLease { id: None, ttl_ms })));
-    let leader = cluster.leader().unwrap();
-    (cluster, leader, id)
-}
 
 /// Starts a node that knows the time of day, like the server.
 fn start(cluster: &mut Cluster, machine: usize) {
@@ -35,13 +26,13 @@ fn nodes_with_lease(nodes: usize, ttl_ms: u64) -> (Cluster, usize, LeaseId) {
     let mut cluster = Cluster::new(all.iter().map(|number| config(*number, &all)).collect(), 1);
     (0..nodes).for_each(|machine| start(&mut cluster, machine));
     cluster.run_until("all are ready", Cluster::all_ready);
-    let id = granted(&cluster.call(0, write(&Command::GrantLease { id: None, ttl_ms })));
+    let id = granted(&cluster.call(0, write_request(&Command::GrantLease { id: None, ttl_ms })));
     let leader = cluster.leader().unwrap();
     (cluster, leader, id)
 }
 
 fn renewal(id: LeaseId) -> Request {
-    write(&Command::RenewLeases { ids: vec![id] })
+    write_request(&Command::RenewLeases { ids: vec![id] })
 }
 
 fn is_renewed(cluster: &Cluster, token: Token) -> bool {
@@ -86,7 +77,7 @@ fn a_lease_outlasts_a_stall_of_all_disks_and_then_ends() {
     for (mut cluster, nodes) in [(alone, 1), (Cluster::ready(2), 3)] {
         let id = granted(&cluster.call(
             0,
-            write(&Command::GrantLease {
+            write_request(&Command::GrantLease {
                 id: None,
                 ttl_ms: 5_000,
             }),
@@ -117,7 +108,7 @@ fn a_power_cut_forgets_no_renewal_and_prolongs_no_lease_by_more_than_a_minute() 
     cluster.run_for(100 * SECOND);
     let id = granted(&cluster.call(
         0,
-        write(&Command::GrantLease {
+        write_request(&Command::GrantLease {
             id: None,
             ttl_ms: 600_000,
         }),
@@ -141,7 +132,7 @@ fn an_election_renews_only_the_leases_whose_renewals_the_log_lacks() {
     let (mut cluster, leader, id) = with_lease(4, 10_000);
     let other = granted(&cluster.call(
         0,
-        write(&Command::GrantLease {
+        write_request(&Command::GrantLease {
             id: None,
             ttl_ms: 10_000,
         }),
@@ -200,7 +191,7 @@ fn a_revoked_lease_is_not_renewed() {
     let (mut cluster, leader, id) = with_lease(6, 10_000);
     assert!(is_renewed_at_once(&mut cluster, leader, id));
     cluster
-        .call(leader, write(&Command::RevokeLease { id }))
+        .call(leader, write_request(&Command::RevokeLease { id }))
         .outcome
         .unwrap();
     let outcome = cluster.call(leader, renewal(id)).outcome;

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use raftkv_protocol::{
     Address, Answer, ClusterVersion, ErrorCode, ListedMember, MAX_RESERVATIONS, MemberId, MemberList,
-    Promotion, Request, Reservation, RosterAnswer, RosterChange, RosterError, RosterRequest, Urls,
+    Promotion, Reservation, RosterChange, RosterError, Urls,
 };
 
-use super::cluster::{Cluster, Moves, address, code, config, name};
-use super::flushes::{tiny, write_many};
-use super::members::{add_held, is_ready, joiner, three_and, transfer, voters, why_not_ready, write};
+use super::steps::{
+    Cluster, Moves, add_held, address, change, code, config, is_ready, joiner, name, request, three_and,
+    tiny, transfer, voters, why_not_ready, write, write_many,
+};
 use raftkv_core::replica::NodeConfig;
 
 const ID: MemberId = MemberId(0xfeed_0000_0000_0004);
@@ -24,17 +25,6 @@ fn reserve(id: MemberId, number: usize, promotion: Promotion) -> RosterChange {
 
 fn update(id: MemberId, peer_urls: Vec<String>) -> RosterChange {
     RosterChange::Update { id, peer_urls }
-}
-
-fn request(change: RosterChange) -> Request {
-    Request::Roster(RosterRequest::Change(change).into())
-}
-
-pub(super) fn change(cluster: &mut Cluster, machine: usize, change: RosterChange) -> RosterAnswer {
-    match cluster.call(machine, request(change)).outcome {
-        Ok(Answer::Roster(answer)) => *answer,
-        other => panic!("expected a list or a refusal, got {other:?}"),
-    }
 }
 
 fn list(cluster: &Cluster, machine: usize) -> MemberList {

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use raftkv_protocol::{Consistency, ErrorCode};
 
-use super::cluster::{Cluster, Moves, code, config, found, get, name, put};
-use super::members::{add, is_ready, joiner, voters, why_not_ready, write};
+use super::steps::{
+    Cluster, Moves, add, code, config, found, get, is_ready, joiner, name, put, voters, why_not_ready, write,
+};
 use raftkv_core::replica::{LogEvent, NodeConfig, WarningKind};
 
 const BACKUP: Option<u64> = Some(7);

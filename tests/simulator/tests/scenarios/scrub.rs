@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, Consistency, ErrorCode, Request, Response, ScrubCommand, ScrubState};
 
-use super::cluster::{Cluster, Moves, Rot, address, code, config, found, get, name, put};
-use super::divergence::quarantined;
-use super::flushes::{tiny, write_many};
-use super::members::{add, is_ready, joiner, replace, transfer};
-use super::snapshots::{hashes_agree, installs};
+use super::steps::{
+    Cluster, Moves, Rot, add, address, code, config, found, get, hashes_agree, installs, is_ready, joiner,
+    name, put, quarantined, replace, tiny, transfer, write_many,
+};
 use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::replica::{LogEvent, NodeConfig, ScrubConfig};
 

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, RangePage};
 
-use super::cluster::{Cluster, Moves, config, put};
-use super::flushes::tiny;
+use super::steps::{Cluster, Moves, config, put, tiny};
 use raftkv_core::replica::Token;
 
 fn keys(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {

@@ -3,42 +3,15 @@
 use std::time::Duration;
 
 use raftkv_protocol::internal::Placement;
-use raftkv_protocol::{Consistency, Request, Response, RosterRequest};
+use raftkv_protocol::{Consistency, Response};
 
-use super::cluster::{Cluster, Moves, code, found, get, name, put};
-use super::members::{
-    add_held, is_ready, joiner, refusal, remove, three_and, transfer, voters, why_not_ready, write,
+use super::steps::{
+    Cluster, Moves, ONE_WAY, add_held, code, found, get, is_ready, joiner, name, place, put, refusal, remove,
+    set_distance, three_and, transfer, two_sites, voters, why_not_ready, write,
 };
-
-const ONE_WAY: Duration = Duration::from_millis(40);
-
-/// Sets the further time of a message between the first three machines and the others.
-fn set_distance(cluster: &mut Cluster, further: Duration) {
-    cluster.set_delays(|from, to| Duration::from_micros(200) + further * u32::from((from < 3) != (to < 3)));
-}
 
 const fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
-}
-
-/// Three voters, and three learners that are 80 ms away.
-pub(super) fn two_sites(seed: u64) -> Cluster {
-    let mut cluster = three_and((4..=6).map(|number| joiner(number, 1)).collect(), seed);
-    set_distance(&mut cluster, ONE_WAY);
-    for machine in 3..6 {
-        cluster.start(machine);
-        assert_eq!(code(&cluster.call(0, add_held(name(machine + 1)))), None);
-    }
-    cluster.run_until("all are ready", Cluster::all_ready);
-    cluster
-}
-
-pub(super) fn place(
-    placement: fn(Vec<raftkv_protocol::NodeName>) -> Placement,
-    machines: &[usize],
-) -> Request {
-    let names = machines.iter().map(|machine| name(machine + 1)).collect();
-    Request::Roster(RosterRequest::Place(placement(names)).into())
 }
 
 fn prefer(cluster: &mut Cluster, machines: &[usize]) {

@@ -4,36 +4,14 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, Consistency, ErrorCode, LeaseId, Once, Request};
 
-use super::cluster::{Cluster, code, found, get, put};
-use super::flushes::{tiny, write_many};
-use super::tenure::{opened, put_on_lease, write};
-use raftkv_core::replica::LogEvent;
-
-pub(super) fn ready(seed: u64) -> Cluster {
-    let mut cluster = Cluster::new((1..=3).map(tiny).collect(), seed);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all nodes are ready", Cluster::all_ready);
-    cluster
-}
-
-pub(super) fn installs(cluster: &Cluster, machine: usize) -> usize {
-    let is_install = |(at, log_event): &&(usize, LogEvent)| {
-        *at == machine && matches!(log_event, LogEvent::SnapshotInstalled { .. })
-    };
-    cluster.log_events.iter().filter(is_install).count()
-}
+use super::steps::{
+    Cluster, code, found, get, hashes_agree, installs, opened, put, put_on_lease, ready, write_many,
+    write_request,
+};
 
 fn follower(cluster: &Cluster) -> usize {
     let leader = cluster.leader().expect("a leader");
     (0..3).find(|machine| *machine != leader).expect("three nodes")
-}
-
-pub(super) fn hashes_agree(cluster: &Cluster) -> bool {
-    let of = |machine: usize| {
-        let store = cluster.node(machine).store().expect("formed");
-        (store.applied(), store.state_hash())
-    };
-    (1..3).all(|machine| of(machine) == of(0))
 }
 
 #[test]
@@ -173,10 +151,10 @@ fn leases_and_sessions_travel_with_a_snapshot() {
     let others = [(lagging + 1) % 3, (lagging + 2) % 3];
     cluster.kill(lagging);
     let (id, ttl_ms) = (LeaseId(5), 600_000);
-    let grant = write(&Command::GrantLease { id: Some(id), ttl_ms });
+    let grant = write_request(&Command::GrantLease { id: Some(id), ttl_ms });
     assert!(cluster.call(others[0], grant).outcome.is_ok());
     assert!(cluster.call(others[1], put_on_lease(id)).outcome.is_ok());
-    let session = opened(&cluster.call(others[0], write(&Command::OpenSession { ttl_ms })));
+    let session = opened(&cluster.call(others[0], write_request(&Command::OpenSession { ttl_ms })));
     let put = match put("once", "first") {
         Request::Write(command) => Request::Write(command.within(Once {
             session,
@@ -199,7 +177,7 @@ fn leases_and_sessions_travel_with_a_snapshot() {
     // repeated write.
     let again = cluster.call(lagging, put);
     assert_eq!(again.outcome, first.outcome);
-    let revoked = cluster.call(lagging, write(&Command::RevokeLease { id }));
+    let revoked = cluster.call(lagging, write_request(&Command::RevokeLease { id }));
     assert!(matches!(
         revoked.outcome,
         Ok(Answer::LeaseRevoked { deleted: 2, .. })

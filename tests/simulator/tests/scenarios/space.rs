@@ -5,68 +5,15 @@ use std::time::Duration;
 
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{
-    BackupRequest, Command, Consistency, ErrorCode, Keys, Lifetime, Op, Previous, Request, Revision, Txn,
+    BackupRequest, Command, Consistency, ErrorCode, Lifetime, Op, Previous, Request, Revision, Txn,
 };
 
-use super::cluster::{Cluster, code, delete, found, get, put};
-use super::flushes::{tiny, write_many};
-use super::snapshots::{hashes_agree, installs};
-use super::tenure::write;
+use super::steps::{
+    Cluster, RESERVE, code, delete, delete_together, filled, found, get, hashes_agree, installs, leave,
+    overwrite, put, roles, value, why_not_ready, with_stopped_follower, write_many, write_request,
+};
 use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::{LogEvent, NodeConfig};
-
-pub(super) const RESERVE: u64 = 40_000;
-const VALUE_BYTES: usize = 10_000;
-
-/// Three nodes with `keys` large values, which are flushed.
-pub(super) fn filled(keys: usize, change: impl Fn(&mut NodeConfig)) -> Cluster {
-    let config = |number| {
-        let mut config = tiny(number);
-        config.retention.history.max_events = 1 << 30;
-        config.retention.reserve_bytes = RESERVE;
-        config.limits.value_bytes = VALUE_BYTES;
-        change(&mut config);
-        config
-    };
-    let mut cluster = Cluster::new((1..=3).map(config).collect(), 7);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all nodes are ready", Cluster::all_ready);
-    overwrite(&mut cluster, keys, b'x');
-    cluster
-}
-
-/// A value that cannot be compressed.
-pub(super) fn value(letter: u8) -> String {
-    let mut random = fastrand::Rng::with_seed(letter.into());
-    std::iter::repeat_with(|| random.alphanumeric())
-        .take(VALUE_BYTES)
-        .collect()
-}
-
-fn overwrite(cluster: &mut Cluster, keys: usize, letter: u8) {
-    let leader = cluster.leader().unwrap();
-    for number in 0..keys {
-        let answer = cluster.call(leader, put(&format!("large{number}"), &value(letter)));
-        assert!(answer.outcome.is_ok(), "{answer:?}");
-    }
-    cluster.run_for(Duration::from_secs(1));
-}
-
-/// Deletes the first `keys` values in one revision, which it returns.
-pub(super) fn delete_together(cluster: &mut Cluster, keys: usize) -> Revision {
-    let keys: Vec<String> = (0..keys).map(|number| format!("large{number}")).collect();
-    let deletes = keys.iter().map(|key| Op::Delete {
-        keys: Keys::One(key.as_bytes()),
-        previous: Previous::Unwanted,
-    });
-    let txn = Txn {
-        then: deletes.collect(),
-        ..Default::default()
-    };
-    let answer = cluster.call(0, write(&Command::Txn(txn)));
-    assert!(answer.outcome.is_ok(), "{answer:?}");
-    answer.header.revision
-}
+use raftkv_core::replica::LogEvent;
 
 #[test]
 fn a_delete_of_more_than_the_free_space_stays_in_history_unless_the_disk_is_nearly_full() {
@@ -106,7 +53,7 @@ fn the_space_of_the_last_delete_returns_after_a_compaction_or_with_its_age() {
         if !by_age {
             assert!(
                 cluster
-                    .call(0, write(&Command::Compact { oldest }))
+                    .call(0, write_request(&Command::Compact { oldest }))
                     .outcome
                     .is_ok()
             );
@@ -231,25 +178,6 @@ fn a_follower_without_room_says_so_votes_and_catches_up_once_there_is_room() {
     );
 }
 
-/// The leader of a cluster, and its followers.
-pub(super) fn roles(cluster: &Cluster) -> (usize, [usize; 2]) {
-    let leader = cluster.leader().unwrap();
-    (leader, [(leader + 1) % 3, (leader + 2) % 3])
-}
-
-/// Leaves this space to each of the machines, and lets them report it.
-fn leave(cluster: &mut Cluster, machines: &[usize], bytes: u64) {
-    for machine in machines {
-        cluster.leave_free(*machine, bytes);
-    }
-    cluster.run_for(Duration::from_millis(10));
-}
-
-pub(super) fn problem(cluster: &Cluster, machine: usize) -> String {
-    let status = cluster.node(machine).status(cluster.now);
-    status.not_ready_because.unwrap_or_default()
-}
-
 #[test]
 fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
     let mut cluster = filled(3, |_| {});
@@ -268,7 +196,7 @@ fn r104_puts_need_a_majority_with_room_and_deletes_do_not() {
             .message
             .contains("no majority of the voters has enough free space")
     );
-    assert!(problem(&cluster, leader).contains("no majority of the voters has enough free space"));
+    assert!(why_not_ready(&cluster, leader).contains("no majority of the voters has enough free space"));
 
     report(&mut cluster, followers[0], RESERVE / 2);
     let deleted = delete_together(&mut cluster, 3);
@@ -322,7 +250,7 @@ fn an_update_needs_room_for_the_value_that_it_keeps() {
     });
     for (beyond_reserve, refusal) in [(60_000, None), (20_000, Some(ErrorCode::NoSpace))] {
         cluster.measure(leader, RESERVE + beyond_reserve);
-        assert_eq!(code(&cluster.call(leader, write(&txn))), refusal);
+        assert_eq!(code(&cluster.call(leader, write_request(&txn))), refusal);
     }
 }
 
@@ -362,34 +290,6 @@ fn r104_a_put_that_was_accepted_before_the_reports_blocks_no_delete() {
     assert!(cluster.wait(accepted).outcome.is_ok());
 }
 
-/// A follower with less than half of its reserve has missed a put. The leader's log keeps that entry.
-pub(super) fn with_stopped_follower(is_damaged: bool) -> (Cluster, usize) {
-    const LARGE_RESERVE: u64 = 4_000_000;
-    let mut cluster = filled(10, |config| {
-        config.retention.reserve_bytes = LARGE_RESERVE;
-        config.retention.freeze_age = Duration::from_millis(500);
-        (config.retention.log_tail_bytes, config.retention.log_tail_entries) = (1 << 30, 1 << 30);
-    });
-    let (leader, [full, _]) = roles(&cluster);
-    leave(&mut cluster, &[full], LARGE_RESERVE / 2 - 1);
-    let missed = match is_damaged {
-        true => {
-            let (now, cause) = (cluster.now, "a table is damaged".to_owned());
-            let replica = cluster.node_mut(full);
-            replica.handle(now, Input::StateDamaged { cause });
-            delete("large9")
-        }
-        false => put("missed", "v"),
-    };
-    let last = cluster.node(full).raft().unwrap().last();
-    assert!(cluster.call(leader, missed).outcome.is_ok());
-    cluster.run_for(Duration::from_millis(10));
-    assert_eq!(cluster.node(full).raft().unwrap().last(), last);
-    assert!(problem(&cluster, full).contains("stopped storing new entries"));
-    assert!(!cluster.node(full).status(cluster.now).ready);
-    (cluster, full)
-}
-
 #[test]
 fn r104_a_full_follower_stops_and_returns_after_deletes() {
     let (mut cluster, full) = with_stopped_follower(false);
@@ -398,7 +298,7 @@ fn r104_a_full_follower_stops_and_returns_after_deletes() {
         cluster.node(full).raft().unwrap().term(),
     );
     cluster.run_for(Duration::from_secs(20));
-    assert!(problem(&cluster, full).contains("does not fit"));
+    assert!(why_not_ready(&cluster, full).contains("does not fit"));
     assert_eq!(installs(&cluster, full), 0, "a snapshot must free space");
     for key in ["large0", "large1"] {
         assert!(cluster.call(leader, delete(key)).outcome.is_ok());

@@ -5,104 +5,18 @@ use std::time::Duration;
 use raftkv_protocol::internal::{Message, NodeMessage, Occasion, Pieces, WantedRows};
 use raftkv_protocol::{Consistency, ErrorCode, NodeId, Revision};
 
-use super::cluster::{Cluster, address, code, config, found, get, name, put};
-use super::flushes::{tiny, write_many};
-use super::forced::removed_by_force;
-use super::members::{remove, transfer};
-use super::snapshots::installs;
+use super::steps::{
+    Cluster, WHILE, address, code, config, damage, get, has, installs, list, move_node3, name, put, remove,
+    removed_by_force, reports_ready, site_with, tiny, transfer, wait_beside, wait_for, why_not_ready, write,
+    write_many,
+};
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig, WarningKind};
-
-pub(super) const WHILE: Duration = Duration::from_secs(12);
+use raftkv_core::replica::WarningKind;
 
 /// A cluster on the first `size` machines, and spare machines with the same flags.
-pub(super) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
+fn site(size: usize, spares: usize, seed: u64) -> Cluster {
     site_with(size, spares, seed, false)
-}
-
-pub(super) fn site_with(size: usize, spares: usize, seed: u64, has_wall_clocks: bool) -> Cluster {
-    let listed: Vec<usize> = (1..=size).collect();
-    let mut cluster = Cluster::new(
-        (1..=size + spares)
-            .map(|number| config(number, &listed))
-            .collect(),
-        seed,
-    );
-    cluster.has_wall_clocks = has_wall_clocks;
-    (0..size).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 0..size);
-    cluster
-}
-
-pub(super) fn is_ready(cluster: &Cluster, machine: usize) -> bool {
-    cluster.node(machine).status(cluster.now).ready
-}
-
-pub(super) fn wait_for(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
-    let machines = Vec::from_iter(machines);
-    cluster.run_until("they are ready", |cluster| {
-        machines.iter().all(|machine| is_ready(cluster, *machine))
-    });
-}
-
-pub(super) fn problem(cluster: &Cluster, machine: usize) -> String {
-    cluster
-        .node(machine)
-        .status(cluster.now)
-        .not_ready_because
-        .unwrap_or_default()
-}
-
-pub(super) fn write(cluster: &mut Cluster, machine: usize, key: &str) {
-    cluster.call(machine, put(key, "v")).outcome.unwrap();
-}
-
-pub(super) fn has(cluster: &mut Cluster, machine: usize, key: &str) -> bool {
-    found(&cluster.call(machine, get(key, Consistency::Linearizable))).is_some()
-}
-
-/// Gives a machine other peers; it keeps its name and its identity.
-pub(super) fn list(cluster: &mut Cluster, machine: usize, listed: &[usize]) {
-    let mut flags: NodeConfig = cluster.settings(machine).clone();
-    flags.introduction.peers = config(1, listed).introduction.peers;
-    cluster.reconfigure(machine, flags);
-}
-
-/// Copies the stopped node3 to the fourth machine, and runs until these members have stored its address.
-pub(super) fn move_node3(cluster: &mut Cluster, members: &[usize]) {
-    cluster.kill(2);
-    cluster.copy_directory(2, 3);
-    list(cluster, 3, &[]);
-    cluster.start(3);
-    let has_it = |cluster: &Cluster, machine: &usize| {
-        cluster.remains(*machine).membership.members[2].address == address(4)
-    };
-    cluster.run_until("the move is stored", |cluster| {
-        members.iter().all(|machine| has_it(cluster, machine))
-    });
-    cluster.run_for(Duration::from_secs(2));
-}
-
-/// Starts a machine that waits beside its files.
-pub(super) fn damage(cluster: &mut Cluster, machine: usize) {
-    wait_beside(cluster, machine, cluster.remains(machine));
-}
-
-fn wait_beside(cluster: &mut Cluster, machine: usize, remains: RemainingFiles) {
-    let others = remains
-        .membership
-        .members
-        .iter()
-        .map(|member| member.address.clone());
-    let mut loss = DataLoss::new(
-        "a bit",
-        DamagedFiles::InPlace,
-        others.filter(|at| *at != address(machine + 1)).collect(),
-    );
-    raftkv_core::internal::access::set_remains(&mut loss, remains);
-    cluster.wipe(machine);
-    cluster.start_with(machine, |start| start.found.loss = Some(loss));
 }
 
 #[test]
@@ -149,10 +63,10 @@ fn r108_a_former_machine_and_a_lagging_member_elect_nobody() {
     [1, 2].into_iter().for_each(|machine| cluster.start(machine));
     cluster.run_for(WHILE);
     assert_eq!(cluster.leader(), None);
-    assert!(problem(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004"));
+    assert!(why_not_ready(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004"));
     [0, 3].into_iter().for_each(|machine| cluster.start(machine));
     wait_for(&mut cluster, [0, 1, 3]);
-    assert!(has(&mut cluster, 1, "late") && !is_ready(&cluster, 2));
+    assert!(has(&mut cluster, 1, "late") && !reports_ready(&cluster, 2));
     assert_eq!(
         cluster.node(0).warnings(cluster.now)[0].kind,
         WarningKind::CopiedDirectory
@@ -178,7 +92,10 @@ fn r108_an_uncommitted_configuration_does_not_make_a_former_machine_newer() {
     cluster.run_for(WHILE);
     cluster.start(2);
     cluster.run_for(WHILE);
-    assert!(problem(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004") && is_ready(&cluster, 3));
+    assert!(
+        why_not_ready(&cluster, 2).contains("node3 has moved to 127.0.0.1:7004")
+            && reports_ready(&cluster, 3)
+    );
 }
 
 #[test]
@@ -194,7 +111,7 @@ fn r108_a_member_that_missed_the_move_prefers_the_process_that_has_seen_it() {
     cluster.start(3);
     wait_for(&mut cluster, [1, 3]);
     cluster.run_until("the former machine stops", |cluster| {
-        problem(cluster, 2).contains("has moved")
+        why_not_ready(cluster, 2).contains("has moved")
     });
 }
 
@@ -220,7 +137,7 @@ fn a_node_can_move_to_an_address_at_which_its_copy_has_run() {
     cluster.copy_directory(2, 3);
     cluster.start(3);
     cluster.run_for(WHILE);
-    assert!(problem(&cluster, 3).contains("copy"));
+    assert!(why_not_ready(&cluster, 3).contains("copy"));
     cluster.wipe(3);
     write(&mut cluster, 2, "later");
     move_node3(&mut cluster, &[0, 1]);
@@ -266,7 +183,7 @@ fn r109_the_node_with_lost_writes_stops_and_the_cluster_names_it() {
         cluster.run_for(Duration::from_secs(3));
         let read = cluster.call(0, get("lost0", Consistency::Stale));
         assert_eq!(code(&read), Some(ErrorCode::NotServing));
-        assert!(problem(&cluster, 0).contains("may have the only copy"));
+        assert!(why_not_ready(&cluster, 0).contains("may have the only copy"));
         let warning = &cluster.node(1).warnings(cluster.now)[0];
         assert!(warning.kind == WarningKind::LostWrites && warning.text.contains("node1 still has"));
     }
@@ -316,7 +233,7 @@ fn assert_stops_at_its_return(cluster: &mut Cluster, other: usize, notice: First
     cluster.loses = None;
     assert!(read.outcome.is_err(), "{read:?}");
     cluster.run_for(Duration::from_secs(3));
-    let problem = problem(cluster, 0);
+    let problem = why_not_ready(cluster, 0);
     assert!(problem.contains("may have the only copy"), "{problem}");
     assert_eq!(
         cluster.node(other).warnings(cluster.now)[0].kind,
@@ -473,10 +390,10 @@ fn r112_the_advice_names_both_histories_and_empties_no_node() {
     cluster.run_for(Duration::from_secs(2));
     cluster.start(0);
     cluster.run_for(WHILE);
-    let advice = problem(&cluster, 0);
+    let advice = why_not_ready(&cluster, 0);
     assert!(advice.contains("data directories of node1 (entry"), "{advice}");
     assert!(advice.contains(") and node3 (entry"), "{advice}");
-    assert!(problem(&cluster, 1).contains("so keep it"));
+    assert!(why_not_ready(&cluster, 1).contains("so keep it"));
 }
 
 #[test]
@@ -491,7 +408,8 @@ fn r102_no_cluster_is_founded_while_a_damaged_member_calls() {
     });
     cluster.run_for(WHILE);
     assert!(
-        !cluster.is_formed(0) && problem(&cluster, 0).contains("node2 at 127.0.0.1:7002 has damaged files")
+        !cluster.is_formed(0)
+            && why_not_ready(&cluster, 0).contains("node2 at 127.0.0.1:7002 has damaged files")
     );
 
     // If the founder was first, the advice warns of it.
@@ -499,7 +417,7 @@ fn r102_no_cluster_is_founded_while_a_damaged_member_calls() {
     wait_for(&mut cluster, [0]);
     cluster.rejoin(1);
     cluster.run_for(WHILE);
-    let advice = problem(&cluster, 1);
+    let advice = why_not_ready(&cluster, 1);
     assert!(
         advice.contains("Do not add this node there") && !advice.contains("member add"),
         "{advice}"
@@ -525,7 +443,7 @@ fn r112_the_advice_names_the_damaged_node_that_has_the_most() {
         (2..running).for_each(|machine| cluster.start(machine));
         cluster.run_for(WHILE);
         for machine in 0..running {
-            let advice = problem(&cluster, machine);
+            let advice = why_not_ready(&cluster, machine);
             assert!(
                 advice.contains(&fullest) && advice.contains("the data is damaged or lost on"),
                 "{advice}"

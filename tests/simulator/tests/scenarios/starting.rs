@@ -8,7 +8,7 @@ use raftkv_protocol::{
     WatchStart,
 };
 
-use super::cluster::{Cluster, Moves, code, found, get, put};
+use super::steps::{Cluster, Moves, code, found, get, put};
 use raftkv_core::rights::{Edition, Need};
 
 const SECOND: Duration = Duration::from_secs(1);

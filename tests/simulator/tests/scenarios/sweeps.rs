@@ -6,10 +6,7 @@ use raftkv_protocol::{
     Answer, Command, Consistency, KeySpan, LeaseId, Lifetime, Op, Previous, RangeRequest, Request, Shape, Txn,
 };
 
-use super::cluster::{Cluster, found, get, put};
-use super::flushes::tiny;
-use super::snapshots::hashes_agree;
-use super::tenure::write;
+use super::steps::{Cluster, found, get, hashes_agree, put, tiny, write_request};
 use raftkv_core::store::Store;
 
 const LEASE: LeaseId = LeaseId(7);
@@ -45,7 +42,7 @@ fn attach_keys(cluster: &mut Cluster, lease: LeaseId, prefix: &str) {
         ..Txn::default()
     });
     for command in [grant, attach] {
-        assert!(cluster.call(0, write(&command)).outcome.is_ok());
+        assert!(cluster.call(0, write_request(&command)).outcome.is_ok());
     }
     cluster.run_until("all nodes have the same state", hashes_agree);
 }
@@ -53,7 +50,7 @@ fn attach_keys(cluster: &mut Cluster, lease: LeaseId, prefix: &str) {
 /// Lets the node apply the first step of a revocation, and no further one.
 fn stop_within_revocation(cluster: &mut Cluster, machine: usize) {
     cluster.silence_base(machine);
-    cluster.ask(machine, write(&Command::RevokeLease { id: LEASE }));
+    cluster.ask(machine, write_request(&Command::RevokeLease { id: LEASE }));
     cluster.run_until("the revocation has begun", |cluster| {
         store(cluster, machine).is_within_entry()
     });
@@ -134,7 +131,7 @@ fn a_read_is_served_between_two_large_deletes() {
     attach_keys(&mut cluster, second, "other");
     let follower = cluster.follower();
     stop_within_revocation(&mut cluster, follower);
-    let later = cluster.call(leader, write(&Command::RevokeLease { id: second }));
+    let later = cluster.call(leader, write_request(&Command::RevokeLease { id: second }));
     assert!(later.outcome.is_ok());
     let read = cluster.ask(follower, get("other0000", Consistency::Stale));
     cluster.run_for(Duration::from_millis(100));

@@ -5,34 +5,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, ErrorCode, Hold, Keys, LeaseId, LeaseQuery, LeaseState, Lifetime,
-    Limits, Once, Op, OpResult, Previous, Replay, Request, Response, Revision, SessionId, Test, Txn,
+    Answer, CheckedCommand, Command, ErrorCode, Hold, LeaseId, Limits, Once, Op, OpResult, Replay, Request,
+    Response, Revision, Txn,
 };
 
-use super::cluster::{Cluster, Moves, code};
+use super::steps::{Cluster, Moves, code, granted, lease, opened, put_on_lease, write_request};
 use raftkv_core::store::Looked;
-
-pub(super) fn write(command: &Command<'_>) -> Request {
-    Request::Write(CheckedCommand::new(command, &Limits::default()).unwrap())
-}
-
-/// Attaches both keys to a lease, unless the first one exists.
-pub(super) fn put_on_lease(id: LeaseId) -> Request {
-    let put = |key| Op::Put {
-        key,
-        value: b"value",
-        lifetime: Lifetime::Lease(id),
-        previous: Previous::Unwanted,
-    };
-    write(&Command::Txn(Txn {
-        compare: vec![raftkv_protocol::Compare {
-            keys: Keys::One(b"a"),
-            test: Test::Absent,
-        }],
-        then: vec![put(b"a"), put(b"b")],
-        otherwise: Vec::new(),
-    }))
-}
 
 fn increment() -> CheckedCommand {
     let command = Command::Txn(Txn {
@@ -52,28 +30,6 @@ fn number(response: &Response) -> i64 {
     }
 }
 
-pub(super) fn granted(response: &Response) -> LeaseId {
-    match response.outcome {
-        Ok(Answer::LeaseGranted { id, .. }) => id,
-        _ => panic!("{response:?}"),
-    }
-}
-
-pub(super) fn opened(response: &Response) -> SessionId {
-    match response.outcome {
-        Ok(Answer::SessionOpened { session, .. }) => session,
-        _ => panic!("{response:?}"),
-    }
-}
-
-pub(super) fn lease(cluster: &mut Cluster, machine: usize, id: LeaseId) -> Option<LeaseState> {
-    let answer = cluster.call(machine, Request::Lease(LeaseQuery::One(id)));
-    match answer.outcome {
-        Ok(Answer::Lease(state)) => state,
-        _ => panic!("{answer:?}"),
-    }
-}
-
 fn is_present(cluster: &Cluster, machine: usize, key: &str) -> bool {
     let store = cluster.node(machine).store().unwrap();
     matches!(store.look(key.as_bytes()), Looked::Found(_))
@@ -86,7 +42,7 @@ fn a_lease_ends_on_all_nodes_without_any_request_and_takes_its_keys_along() {
         id: None,
         ttl_ms: 2000,
     };
-    let id = granted(&cluster.call(0, write(&grant)));
+    let id = granted(&cluster.call(0, write_request(&grant)));
     let put = cluster.call(1, put_on_lease(id));
     let Ok(Answer::Txn(result)) = &put.outcome else {
         panic!("{put:?}");
@@ -105,7 +61,7 @@ fn a_lease_ends_on_all_nodes_without_any_request_and_takes_its_keys_along() {
     let renew = Command::RenewLeases {
         ids: vec![id, LeaseId(7)],
     };
-    let renewed = cluster.call(2, write(&renew));
+    let renewed = cluster.call(2, write_request(&renew));
     assert_eq!(renewed.outcome, Ok(Answer::LeasesRenewed(vec![Some(2000), None])));
     cluster.run_for(Duration::from_millis(1500));
     assert!((0..3).all(|machine| is_present(&cluster, machine, "a")));
@@ -134,7 +90,7 @@ fn a_lease_ends_on_all_nodes_without_any_request_and_takes_its_keys_along() {
 #[test]
 fn a_write_of_a_session_is_applied_once_whoever_it_is_sent_to() {
     let mut cluster = Cluster::ready(2);
-    let session = opened(&cluster.call(0, write(&Command::OpenSession { ttl_ms: 60_000 })));
+    let session = opened(&cluster.call(0, write_request(&Command::OpenSession { ttl_ms: 60_000 })));
     let within = |sequence| {
         Request::Write(increment().within(Once {
             session,
@@ -154,15 +110,18 @@ fn a_write_of_a_session_is_applied_once_whoever_it_is_sent_to() {
     cluster.run_until("all are ready", Cluster::all_ready);
     assert_eq!(number(&cluster.call(leader, within(3))), 3);
     let close = Command::CloseSession { session };
-    assert_eq!(cluster.call(0, write(&close)).outcome, Ok(Answer::SessionDone));
+    assert_eq!(
+        cluster.call(0, write_request(&close)).outcome,
+        Ok(Answer::SessionDone)
+    );
     assert_eq!(code(&cluster.call(1, within(4))), Some(ErrorCode::SessionExpired));
 }
 
 #[test]
 fn a_session_that_nobody_uses_ends() {
     let mut cluster = Cluster::ready(3);
-    let session = opened(&cluster.call(0, write(&Command::OpenSession { ttl_ms: 1000 })));
-    let keep = write(&Command::RenewSession { session });
+    let session = opened(&cluster.call(0, write_request(&Command::OpenSession { ttl_ms: 1000 })));
+    let keep = write_request(&Command::RenewSession { session });
     cluster.run_for(Duration::from_millis(700));
     assert_eq!(cluster.call(1, keep.clone()).outcome, Ok(Answer::SessionDone));
     cluster.run_for(Duration::from_millis(700));
@@ -175,7 +134,7 @@ fn a_session_that_nobody_uses_ends() {
 fn a_command_under_an_idempotency_key_is_executed_once() {
     let mut cluster = Cluster::ready(4);
     let command = increment();
-    let once = write(&Command::Once {
+    let once = write_request(&Command::Once {
         idempotency_key: b"name",
         command: command.encoded(),
     });
@@ -184,7 +143,7 @@ fn a_command_under_an_idempotency_key_is_executed_once() {
     }
     let other =
         CheckedCommand::new(&Command::GrantLease { id: None, ttl_ms: 1 }, &Limits::default()).unwrap();
-    let conflict = write(&Command::Once {
+    let conflict = write_request(&Command::Once {
         idempotency_key: b"name",
         command: other.encoded(),
     });
@@ -199,7 +158,7 @@ fn a_hold_that_is_applied_together_with_a_release_is_released_too() {
     let mut cluster = Cluster::ready(5);
     let leader = cluster.leader().unwrap();
     let followers = [(leader + 1) % 3, (leader + 2) % 3];
-    let hold = write(&Command::Replay(Replay::Hold(Hold::Members)));
+    let hold = write_request(&Command::Replay(Replay::Hold(Hold::Members)));
     let is_held = |cluster: &Cluster| cluster.node(leader).store().unwrap().hold().is_some();
     cluster.ask(leader, hold.clone());
     cluster.run_until("the hold", is_held);

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use raftkv_protocol::LeaseId;
 
-use super::cluster::{Cluster, put};
-use super::renewals::with_lease;
-use super::tenure::lease;
+use super::steps::{Cluster, lease, put, with_lease};
 
 const HOUR_MS: u64 = 3_600_000;
 

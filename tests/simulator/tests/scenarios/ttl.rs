@@ -8,8 +8,7 @@ use raftkv_protocol::{
 
 use raftkv_core::store::Looked;
 
-use super::cluster::{Cluster, Moves, found, get, put, put_with_ttl};
-use super::tenure::write;
+use super::steps::{Cluster, Moves, found, get, put, put_with_ttl, write_request};
 
 fn is_present(cluster: &Cluster, machine: usize, key: &str) -> bool {
     let store = cluster.node(machine).store().unwrap();
@@ -159,11 +158,11 @@ fn thirty_thousand_due_keys_expire_within_a_second() {
             ..Txn::default()
         });
         for command in [grant, attach] {
-            cluster.call(leader, write(&command)).outcome.unwrap();
+            cluster.call(leader, write_request(&command)).outcome.unwrap();
         }
     }
     cluster
-        .call(leader, write(&Command::RenewLeases { ids }))
+        .call(leader, write_request(&Command::RenewLeases { ids }))
         .outcome
         .unwrap();
     let leases =

@@ -8,10 +8,7 @@ use raftkv_protocol::{
     Answer, Command, Compare, Keys, Op, OpResult, Previous, Relation, Request, Shape, Test, Txn,
 };
 
-use super::cluster::{Cluster, Moves, config, put};
-use super::flushes::{tiny, write_many};
-use super::snapshots::{hashes_agree, installs};
-use super::tenure::write;
+use super::steps::{Cluster, Moves, config, hashes_agree, installs, put, tiny, write_many, write_request};
 
 const KEYS: Keys<'_> = Keys::Range {
     from: b"key",
@@ -33,7 +30,7 @@ fn delete_some(version: u64) -> Request {
         from: b"key3",
         to: Some(b"key6"),
     };
-    write(&Command::Txn(Txn {
+    write_request(&Command::Txn(Txn {
         compare: vec![Compare {
             keys: KEYS,
             test: Test::Version(Relation::Equal, version),

@@ -6,13 +6,11 @@ use raftkv_core::internal::Input;
 use raftkv_protocol::internal::{Message, Placement};
 use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RosterChange, RosterError};
 
-use super::cluster::{Cluster, Moves, code, config, delete, name, put};
-use super::flushes::tiny;
-use super::forced::removed_by_force;
-use super::members::{add, add_held, is_ready, joiner, promote, refusal, remove, three_and, voters, write};
-use super::relief::{FOR_GOOD, elections, is_flush, load};
-use super::reservations::change;
-use super::sites::place;
+use super::steps::{
+    Cluster, FOR_GOOD, Moves, add, add_held, change, code, config, delete, elections, is_flush, is_ready,
+    joiner, load, name, place, promote, put, refusal, remove, removed_by_force, three_and, tiny, voters,
+    write,
+};
 
 const FAULTS: [fn(&mut Cluster, usize); 2] = [Cluster::stall_disk, fill_disk];
 

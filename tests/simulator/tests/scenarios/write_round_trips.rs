@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_raft::Time;
 
-use super::cluster::{Cluster, Moves, put};
+use super::steps::{Cluster, Moves, put};
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 const SYNC: Duration = Duration::from_millis(2);

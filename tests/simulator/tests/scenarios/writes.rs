@@ -8,9 +8,7 @@ use raftkv_protocol::{
 };
 use raftkv_raft::Transition;
 
-use super::backlog::from;
-use super::cluster::{Cluster, Moves, code, delete, found, get, put};
-use super::tenure::write;
+use super::steps::{Cluster, Moves, code, delete, found, from, get, put, write_request};
 use raftkv_core::internal::Input;
 use raftkv_core::replica::{Hop, LogEvent};
 
@@ -279,7 +277,7 @@ fn transaction_that_only_reads_leaves_nothing_in_doubt() {
             ..Txn::default()
         };
         let nested = nested.encode();
-        write(&Command::Txn(Txn {
+        write_request(&Command::Txn(Txn {
             then: vec![get, Op::Txn(&nested)],
             ..Txn::default()
         }))

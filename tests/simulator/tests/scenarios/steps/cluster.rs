@@ -1,8 +1,7 @@
-//! Settings of nodes, requests to them, and the moves that several scenarios share.
+//! Settings of nodes, ready clusters, and the moves that several scenarios share.
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftkv_core::client::ClientKey;
 use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::internal::{Handled, Input, ReadOptions};
@@ -10,18 +9,23 @@ use raftkv_core::log::LogDamage;
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
 use raftkv_core::store::StoreConfig;
+use raftkv_core::store::history::HistoryLimits;
 use raftkv_protocol::internal::Message;
 use raftkv_protocol::{
-    Address, Answer, CheckedCommand, ClusterId, Command, Condition, Consistency, ErrorCode, Introduction,
-    Limits, Member, NodeId, NodeName, PeerMessage, Record, Request, Response, Urls,
+    Address, ClusterId, Consistency, Introduction, Limits, Member, NodeId, NodeName, PeerMessage, Request,
+    Response, Urls,
 };
 use raftkv_raft as raft;
-pub(super) use raftkv_simulator::simulation::{Cluster, Rot};
+pub(crate) use raftkv_simulator::simulation::{Cluster, Rot};
 
+use super::{command, get, put};
+
+/// How long the request of a move may wait for its answer.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Moves that consist of those of the world.
-pub(super) trait Moves: Sized {
+pub(crate) trait Moves: Sized {
+    /// The cluster that makes the moves.
     fn cluster(&mut self) -> &mut Cluster;
 
     /// Three nodes of one cluster that have elected a leader.
@@ -43,6 +47,7 @@ pub(super) trait Moves: Sized {
         self.cluster().tell(to, Message::from_released(message).into());
     }
 
+    /// Asks the node to shut down.
     fn shut_down(&mut self, machine: usize) {
         self.cluster().tell(machine, Input::Shutdown);
     }
@@ -60,6 +65,7 @@ pub(super) trait Moves: Sized {
         self.cluster().node_mut(machine).corrupt_state();
     }
 
+    /// Tells the node that a file of its state is damaged.
     fn damage_state(&mut self, machine: usize) {
         let (now, cause) = (self.cluster().now, "a bad file".to_owned());
         let handled = self
@@ -69,6 +75,7 @@ pub(super) trait Moves: Sized {
         assert_eq!(handled, Handled::Accepted);
     }
 
+    /// Tells the node that a check has found this damage in its log.
     fn damage_log(&mut self, machine: usize, damage: LogDamage) {
         let (checked, of_log) = (FilesChecked::default(), Some(damage));
         self.cluster()
@@ -151,23 +158,18 @@ impl Moves for Cluster {
     }
 }
 
-pub(super) fn command(write: Request) -> CheckedCommand {
-    match write {
-        Request::Write(command) => command,
-        other => panic!("expected a write, got {other:?}"),
-    }
-}
-
-pub(super) fn name(number: usize) -> NodeName {
+/// The name of node `number`.
+pub(crate) fn name(number: usize) -> NodeName {
     NodeName::from(format!("node{number}").as_str())
 }
 
-pub(super) fn address(number: usize) -> Address {
+/// The address of node `number`.
+pub(crate) fn address(number: usize) -> Address {
     Address::from(format!("127.0.0.1:700{number}").as_str())
 }
 
 /// Settings of node `number` with `listed` as its peers.
-pub(super) fn config(number: usize, listed: &[usize]) -> NodeConfig {
+pub(crate) fn config(number: usize, listed: &[usize]) -> NodeConfig {
     NodeConfig {
         introduction: Introduction {
             name: name(number),
@@ -197,52 +199,72 @@ pub(super) fn config(number: usize, listed: &[usize]) -> NodeConfig {
     }
 }
 
-pub(super) fn put(key: &str, value: &str) -> Request {
-    put_with_ttl(key, value, None)
-}
-
-pub(super) fn put_with_ttl(key: &str, value: &str, ttl_ms: Option<u64>) -> Request {
-    let command = Command::Put {
-        key: key.as_bytes(),
-        value: value.as_bytes(),
-        condition: Condition::Always,
-        ttl_ms,
-    };
-    Request::Write(CheckedCommand::new(&command, &Limits::default()).unwrap())
-}
-
-pub(super) fn put_if(key: &str, value: &str, condition: Condition) -> Request {
-    let command = Command::Put {
-        key: key.as_bytes(),
-        value: value.as_bytes(),
-        condition,
-        ttl_ms: None,
-    };
-    Request::Write(CheckedCommand::new(&command, &Limits::default()).unwrap())
-}
-
-pub(super) fn delete(key: &str) -> Request {
-    let command = Command::Delete {
-        key: key.as_bytes(),
-        condition: Condition::Always,
-    };
-    Request::Write(CheckedCommand::new(&command, &Limits::default()).unwrap())
-}
-
-pub(super) fn get(key: &str, consistency: Consistency) -> Request {
-    let key = Bytes::copy_from_slice(key.as_bytes());
-    Request::Get { key, consistency }
-}
-
-pub(super) fn code(response: &Response) -> Option<ErrorCode> {
-    response.outcome.as_ref().err().map(|failure| failure.code)
-}
-
-pub(super) fn found(response: &Response) -> Option<&Record> {
-    match &response.outcome {
-        Ok(Answer::Found(record)) => Some(record),
-        Ok(Answer::Read { record, .. }) => record.as_ref(),
-        Ok(Answer::NotFound) => None,
-        other => panic!("expected a read's answer, got {other:?}"),
+/// Tiny limits: nearly every batch fills a memtable, and memory keeps nothing that is flushed.
+pub(crate) fn tiny(number: usize) -> NodeConfig {
+    NodeConfig {
+        store: StoreConfig {
+            memtables_bytes: 1600,
+            cache_bytes: 1000,
+        },
+        retention: RetentionConfig {
+            freeze_log_bytes: 1000,
+            log_tail_bytes: 500,
+            log_tail_entries: 5,
+            history: HistoryLimits {
+                max_age_us: u64::MAX,
+                max_events: 40,
+                max_bytes: u64::MAX,
+            },
+            reserve_bytes: 1000,
+            ..RetentionConfig::default()
+        },
+        ..config(number, &[1, 2, 3])
     }
+}
+
+/// The usual settings of three nodes.
+pub(crate) fn usual() -> Vec<NodeConfig> {
+    (1..=3).map(|number| config(number, &[1, 2, 3])).collect()
+}
+
+/// The start of 2026 in UTC, in microseconds since 1970.
+pub(crate) const NEW_YEAR_US: u64 = 1_767_225_600_000_000;
+
+/// A cluster whose machines know the wall-clock time from the start.
+pub(crate) fn timed(configs: Vec<NodeConfig>) -> Cluster {
+    let mut cluster = Cluster::new(configs, 5);
+    for machine in 0..3 {
+        start_with_wall_clock(&mut cluster, machine);
+    }
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    cluster
+}
+
+/// Starts a machine and tells it that the world began at [`NEW_YEAR_US`].
+pub(crate) fn start_with_wall_clock(cluster: &mut Cluster, machine: usize) {
+    cluster.start(machine);
+    cluster.tell(
+        machine,
+        Input::WallClock {
+            origin_us: NEW_YEAR_US,
+        },
+    );
+}
+
+/// Three ready nodes with [`tiny`] limits.
+pub(crate) fn ready(seed: u64) -> Cluster {
+    let mut cluster = Cluster::new((1..=3).map(tiny).collect(), seed);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+    cluster
+}
+
+/// Starts each of the machines.
+pub(crate) fn start_each(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
+    machines.into_iter().for_each(|machine| cluster.start(machine));
+}
+
+/// Kills each of the machines.
+pub(crate) fn kill_each(cluster: &mut Cluster, machines: impl IntoIterator<Item = usize>) {
+    machines.into_iter().for_each(|machine| cluster.kill(machine));
 }
