@@ -1,7 +1,8 @@
-//! Tests of the text in the repository: examples, links and cited rules.
+//! Tests of the text in the repository: examples, links, cited rules and cited code.
 
 mod examples;
 mod links;
+mod safety;
 
 use std::collections::BTreeSet;
 use std::fs;
