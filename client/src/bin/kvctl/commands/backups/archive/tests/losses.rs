@@ -3,8 +3,10 @@
 use std::rc::Rc;
 
 use super::*;
+use crate::commands::backups::archive::error::damage_in;
+use crate::commands::backups::archive::files::read_trailer;
 use crate::commands::backups::archive::format::{Claim, Identity, Name};
-use crate::commands::backups::archive::storage::PAGE_FILES;
+use crate::commands::backups::archive::storage::{Listed, PAGE_FILES};
 
 /// Runs an archiver that takes no regular full backup after its first one.
 pub(super) async fn without_regular_backups(storage: &Memory, world: &World, work: impl Future<Output = ()>) {
@@ -103,6 +105,21 @@ pub(super) async fn the_report_follows_each_loss_and_a_full_backup_repairs_it() 
         };
         without_regular_backups(&storage, &world, work).await;
     }
+}
+
+#[tokio::test]
+async fn a_backup_that_is_shortened_after_its_listing_counts_as_damaged() {
+    let (storage, name) = (Memory::new(0), Folder::Full.file(1));
+    storage.files.borrow_mut().insert(name, vec![0; 20].into());
+    let read = read_trailer(
+        &storage,
+        Listed {
+            number: 1,
+            size_bytes: 4000,
+        },
+    )
+    .await;
+    assert_eq!(damage_in(&read).map(|(damaged, _)| damaged), Some(name));
 }
 
 #[tokio::test]

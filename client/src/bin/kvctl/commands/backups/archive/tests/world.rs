@@ -124,7 +124,8 @@ impl Storage for Memory {
             .get(&name)
             .cloned()
             .ok_or(ErrorKind::NotFound)?;
-        Ok(file.slice(range.start as usize..file.len().min(range.end as usize)))
+        let [start, end] = [range.start, range.end].map(|offset| file.len().min(offset as usize));
+        Ok(file.slice(start..end))
     }
 
     async fn list(&self, folder: Folder, numbers: Range<u64>) -> io::Result<Vec<Listed>> {
