@@ -1,4 +1,5 @@
 use super::*;
+use crate::Op;
 
 const LIMITS: Limits = Limits {
     key_bytes: 4,

@@ -34,7 +34,8 @@ pub enum Part<'p, 'a> {
 
 impl<'a> Command<'a> {
     /// Visits the parts of the command in their order, also below an idempotency key and in nested transactions.
-    /// Nested bytes that cannot be decoded have no parts; a [`CheckedCommand`](crate::CheckedCommand) has no such bytes.
+    /// A [`CheckedCommand`](crate::CheckedCommand) can be decoded completely. In any other command, nested bytes that
+    /// cannot count as [`Part::Administration`], so that they never pass a check of permissions.
     #[doc(hidden)]
     pub fn walk(&self, mut visit: impl FnMut(Part<'_, 'a>)) {
         let Ok(()) = self.try_walk(&mut |part| {
@@ -50,9 +51,10 @@ impl<'a> Command<'a> {
             Command::Put { key, .. } | Command::Delete { key, .. } => visit(Part::Key(key)),
             Command::Txn(txn) | Command::EtcdTxn(txn) => walk_txn(txn, visit),
             Command::Import { txn, .. } => visit(Part::Administration).and_then(|()| walk_txn(txn, visit)),
-            Command::Once { command, .. } => {
-                decode_command(command).map_or(Ok(()), |inner| inner.try_walk(visit))
-            }
+            Command::Once { command, .. } => match decode_command(command) {
+                Ok(inner) => inner.try_walk(visit),
+                Err(_) => visit(Part::Administration),
+            },
             Command::GrantLease { id, .. } => visit(Part::NewLease(*id)),
             Command::RenewLeases { ids } => visit(Part::Leases(ids)),
             Command::RevokeLease { id } => visit(Part::Leases(&[*id])),
@@ -82,10 +84,11 @@ fn walk_txn<'a, E>(txn: &Txn<'a>, visit: &mut impl FnMut(Part<'_, 'a>) -> Result
     }
     for op in txn.then.iter().chain(&txn.otherwise) {
         visit(Part::Op(op))?;
-        if let Op::Txn(encoded) = op
-            && let Ok(nested) = Txn::decode(encoded)
-        {
-            walk_txn(&nested, visit)?;
+        if let Op::Txn(encoded) = op {
+            match Txn::decode(encoded) {
+                Ok(nested) => walk_txn(&nested, visit)?,
+                Err(_) => visit(Part::Administration)?,
+            }
         }
     }
     Ok(())
@@ -147,6 +150,20 @@ mod tests {
             ["Txn", "nested", "Txn", "compare", "add 1", "add 2", "add 3"]
         );
         assert_eq!(decode_inner(&encode(&once)), Ok(txn));
+    }
+
+    #[test]
+    fn bytes_that_cannot_be_decoded_need_an_administrator() {
+        let once = Command::Once {
+            idempotency_key: b"k",
+            command: b"?",
+        };
+        let txn = Command::Txn(Txn {
+            then: vec![Op::Txn(b"?")],
+            ..Txn::default()
+        });
+        assert_eq!(parts(&once), ["Administration"]);
+        assert_eq!(parts(&txn), ["Txn", "nested", "Administration"]);
     }
 
     #[test]

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use super::{Forgetting, HOLDINGS, Holdings, HoldingsQuestion, OWNED_COSTS};
 use crate::{AuthAnswer, AuthCommand, AuthRequest, ClusterVersion, Grouping, TOP, Top};
 
-/// Feature bit: the listener understands the variants `Extension`.
+/// Feature bit: the listener understands the variants `Extension`. An extension that is added after a release needs
+/// a bit of its own in [`feature_of_extension`].
 pub const EXTENSIONS: u64 = 1 << 25;
 
 /// A command of the state machine that is not in [`Command`](crate::Command).

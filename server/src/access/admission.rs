@@ -210,9 +210,7 @@ impl Grants {
             } => self.check_look(keys),
             Op::Get { keys, .. } | Op::Select { keys, .. } => self.check(Right::Read, keys),
             // The walk continues with its parts.
-            Op::Txn(encoded) => Txn::decode(encoded)
-                .map(drop)
-                .map_err(|_| self.refusal("send a transaction that can not be decoded")),
+            Op::Txn(_) => Ok(()),
         }
     }
 

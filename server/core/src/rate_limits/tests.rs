@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use raftkv_protocol::{
-    AuthRequest, CheckedCommand, Compare, Condition, Consistency, KeySpan, Limits, Previous, RangeRequest,
-    SessionId, Test,
+    AuthRequest, CheckedCommand, Compare, Condition, Consistency, KeySpan, Limits, Op, Previous,
+    RangeRequest, SessionId, Test, Txn,
 };
 
 use super::*;
