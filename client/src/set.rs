@@ -83,7 +83,7 @@ impl<'a> Set<'a> {
     }
 
     /// Names the write, so that it can be repeated after [`Error::OutcomeUnknown`], also by another process.
-    /// For 24 hours, the same write with the same name is not applied again and returns the first result. A
+    /// For up to 24 hours, the same write with the same name is not applied again and returns the first result. A
     /// different write with that name is rejected with `idempotency_conflict`. The name has 1 to 255 bytes.
     ///
     /// The cluster keeps 10 million names, with 4 GiB of names and results; before cluster version 4, 100,000 names

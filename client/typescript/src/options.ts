@@ -42,7 +42,7 @@ export interface Transaction {
   otherwise?: Op[];
   /** The transaction throws `NotHeld` unless the lock of this token is still held. */
   guard?: Guard;
-  /** For 24 hours, a repeated call with this key returns the first result, even after `OutcomeUnknown`. */
+  /** For up to 24 hours, a repeated call with this key returns the first result, even after `OutcomeUnknown`. */
   idempotencyKey?: string;
 }
 

@@ -8,7 +8,7 @@ use raftkv_protocol::internal::BACKUP_ROLE;
 use raftkv_protocol::internal::Part;
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
-    LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, Txn, decode_command,
+    LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, decode_command,
 };
 
 use super::{Basis, Grants, prefixes};

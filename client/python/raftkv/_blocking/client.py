@@ -182,7 +182,7 @@ class Client:
     ) -> TxnResult:
         """Runs `then` atomically if all checks hold, and else `otherwise`.
 
-        Without `otherwise`, a failed check raises `ConditionFailed`. For 24 hours, a repeated call with the same
+        Without `otherwise`, a failed check raises `ConditionFailed`. For up to 24 hours, a repeated call with the same
         `idempotency_key` returns the first result, so it is safe even after `OutcomeUnknown`.
         """
         request = txn_request(when, then, otherwise or (), guard, idempotency_key)
