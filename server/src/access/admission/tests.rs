@@ -2,7 +2,7 @@ use bytes::Bytes;
 use raftkv_protocol::{
     Answer, BackupRequest, Compare, Condition, Consistency, Header, HistoryEpoch, LeaseState,
     MAX_IDEMPOTENCY_KEY_BYTES, MemberCommand, NodeId, NodeName, Once, Owner, Relation, Response, Revision,
-    ScrubCommand,
+    ScrubCommand, Txn,
 };
 
 use super::*;
