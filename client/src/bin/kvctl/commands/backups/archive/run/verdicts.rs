@@ -1,8 +1,10 @@
 //! The steps of an archiver that cannot be undone. Each first tests its reason again, because an error can pass (R122).
 
+use std::time::Duration;
+
 use raftkv_protocol::archive::ChangesRequest;
 use raftkv_protocol::internal::OwnedPage;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Archiver, LONGEST_PAUSE, say};
 use crate::commands::backups::archive::catalog::{Catalog, Problems, recorded_setbacks};
@@ -16,6 +18,9 @@ use crate::outcome::Trouble;
 /// Duration of the tests, in pauses: 90 s with the default interval. A changed permission of a bucket can take a
 /// minute, and a live archiver writes several segments in that time.
 const PAUSES: u32 = 45;
+/// Limit of the search for changes at other nodes. A node with a full disk lets each request wait until its time-out,
+/// which grows to many minutes, and meanwhile nothing is archived.
+const LONGEST_SEARCH: Duration = Duration::from_secs(if cfg!(test) { 5 } else { 90 });
 
 /// The newest files of an archive.
 pub(super) struct End {
@@ -48,7 +53,8 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     /// The changes that one node no longer has; `None` if no other node has them, or answers in time.
     pub(super) async fn changes_elsewhere(&self, request: ChangesRequest) -> Option<OwnedPage> {
         let ask = async || self.cluster.changes_of_any(request).await;
-        self.retested(ask, Result::is_err).await.ok().flatten()
+        let answers = self.retested(ask, Result::is_err);
+        timeout(LONGEST_SEARCH, answers).await.ok()?.ok().flatten()
     }
 
     /// The setbacks of the clock, on which the deletion of old files depends.

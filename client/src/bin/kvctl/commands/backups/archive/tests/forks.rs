@@ -50,6 +50,17 @@ async fn an_archive_never_joins_two_histories() {
 }
 
 #[tokio::test]
+async fn the_archiver_does_not_wait_for_ever_for_the_history_of_a_node_that_hangs() {
+    let (storage, world) = (Memory::new(1), World::new(1));
+    during(&storage, &world, write_slowly(&storage, &world, 2)).await;
+    (0..10).for_each(|_| world.model.borrow_mut().write());
+    world.model.borrow_mut().trimmed = Revision(12);
+    world.one_node_hangs.set(true);
+    during(&storage, &world, caught_up(&storage, &world)).await;
+    assert_eq!(check(&storage, &world, Target::Newest).await, None);
+}
+
+#[tokio::test]
 async fn a_node_without_history_hides_no_fork() {
     for keeps_running in [false, true] {
         assert_eq!(gaps_after(1, (6, 7), keeps_running, true).await, 1);

@@ -394,6 +394,8 @@ pub(super) struct World {
     pub(super) first_lacks_history: Cell<bool>,
     /// The number of further requests to all nodes that fail. Every second one does while the first node has no history.
     pub(super) outage: Cell<u32>,
+    /// While this is true, a request to all nodes never ends.
+    pub(super) one_node_hangs: Cell<bool>,
 }
 
 impl World {
@@ -422,6 +424,7 @@ impl World {
             holds_backups: Cell::new(false),
             first_lacks_history: Cell::new(false),
             outage: Cell::new(0),
+            one_node_hangs: Cell::new(false),
             backup_asked_us: Cell::new(0),
         }
     }
@@ -447,6 +450,9 @@ impl Cluster for World {
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, Error> {
         self.step().await?;
+        if self.one_node_hangs.get() {
+            std::future::pending::<()>().await;
+        }
         if self.outage.replace(self.outage.get().saturating_sub(1)) > 0 {
             return Err(Error::NoLeader(Failure::new(ErrorCode::NoLeader, "no leader")));
         }
