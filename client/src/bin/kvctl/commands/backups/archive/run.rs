@@ -304,10 +304,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     async fn copy_page(&self, recorder: &mut Recorder, is_demanded: bool) -> Result<bool, Trouble> {
         let request = recorder.request();
         let (answer, is_from_elsewhere) = match self.persist(async || self.changes(request).await).await? {
-            None => {
-                say("this node no longer has the next changes; asking the others for up to 90 s");
-                (self.changes_elsewhere(request).await, true)
-            }
+            None => (self.changes_elsewhere(request).await, true),
             answer => (answer, false),
         };
         let Some(OwnedPage { page, leases }) = answer else {
