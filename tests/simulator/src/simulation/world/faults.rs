@@ -339,6 +339,7 @@ impl World {
                 for_us,
             } => {
                 self.was_space_low = true;
+                self.have_been_full.extend((permille <= 500).then_some(node));
                 let reserve_bytes = self.scenario.plan.store.reserve_bytes;
                 self.machines[node].free_bytes = reserve_bytes / 1000 * permille;
                 return Some(for_us);

@@ -354,6 +354,8 @@ pub(crate) struct World {
     was_space_low: bool,
     /// Whether any flush has found the disk full.
     was_disk_full: bool,
+    /// The machines that have had less than half of their reserve, below which a node can be full.
+    have_been_full: Vec<usize>,
     arrivals: Vec<Arrival>,
     outputs_buffer: Vec<Output>,
     happened: u64,
@@ -403,6 +405,7 @@ impl World {
             was_recovered: false,
             was_space_low: false,
             was_disk_full: false,
+            have_been_full: Vec::new(),
             arrivals: Vec::new(),
             outputs_buffer: Vec::new(),
             happened: 0,
