@@ -14,15 +14,16 @@ SETTINGS = f"""\
 {NOTICE}
 
 This page has the text of `raftkv --help`. Each setting of a node is a flag such as `--data-dir`, a variable such as
-`RAFTKV_DATA_DIR`, and a key such as `data-dir` in a file. [deployment.md](../../docs/operations/deployment.md#settings) says which source
-wins, and [Settings of etcd](../../docs/etcd/settings.md) has the flags of `raftkv etcd`."""
+`RAFTKV_DATA_DIR`, and a key such as `data-dir` in a file.
+[deployment.md](../../docs/operations/deployment.md#settings) says which source wins, and
+[Settings of etcd](../../docs/etcd/settings.md) has the flags of `raftkv etcd`."""
 
 KVCTL = f"""\
 # Commands of kvctl
 {NOTICE}
 
-This page has the `--help` of each command. The global options apply to all of them. [The guide to kvctl](../../docs/applications/clients.md#kvctl)
-is an introduction."""
+This page has the `--help` of each command. The global options apply to all of them.
+[The guide to kvctl](../../docs/applications/clients.md#kvctl) is an introduction."""
 
 # `help` only repeats --help, and the flags of `raftkv etcd` have a page of their own.
 LEFT_OUT = {"help", "etcd"}
