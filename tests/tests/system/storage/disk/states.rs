@@ -82,8 +82,8 @@ fn resources(cluster: &Cluster) -> Vec<[f64; 3]> {
 
 /// Renews a lease, and lets each node flush after each renewal.
 fn only_renewals_leave_nothing_behind(nodes: usize, flushes: u32) {
-    // The log that is kept for lagging nodes must have reached its limit before the first measurement.
-    let cluster = crate::start_nodes_with(nodes, &["--log-tail-mib", "2"]);
+    // The cache, and the log that is kept for lagging nodes, must have reached their limits before the first measurement.
+    let cluster = crate::start_nodes_with(nodes, &["--log-tail-mib", "1", "--cache-mib", "1"]);
     let granted = post(&cluster.url(0, "/v1/leases"), r#"{"ttl_seconds":3600}"#);
     let id = granted.body["id"].as_str().expect("an id");
     let renewal = cluster.url(0, &format!("/v1/leases/{id}/renew"));
