@@ -60,6 +60,7 @@ pub(super) fn is_corrupt(error: &io::Error) -> bool {
 
 /// Returns whether the disk or the file system itself has failed, not a limit or a permission.
 #[must_use]
+#[doc(hidden)]
 pub fn is_disk_fault(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO) || is_corrupt(error)
 }
