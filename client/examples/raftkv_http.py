@@ -1,4 +1,6 @@
-"""Calls with retries, mirrors, leases and locks, for programs that import this file. New ones use docs/applications/python.md.
+"""Calls with retries, mirrors, leases and locks, for programs that import this file.
+
+New programs use the library of docs/applications/python.md instead.
 
 It needs only the standard library. Keys must be text, and a record whose value is no text has `value_base64` in
 place of `value`. It reads the variables KVCTL_ENDPOINTS, KVCTL_TOKEN, KVCTL_TOKEN_FILE and KVCTL_TLS_*.

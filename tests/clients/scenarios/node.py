@@ -100,7 +100,8 @@ async def express_follows_its_settings_and_ends_at_sigterm(t: Trial) -> None:
 @Scenario(("typescript", "rust"))
 async def the_guide_on_services_prints_its_example(t: Trial) -> None:
     folder = {"typescript": "express", "rust": "service"}[t.language]
-    blocks = re.findall(r"```\w+\n(.*?)```", (ROOT / f"docs/applications/{t.language}-services.md").read_text(), re.DOTALL)
+    page = (ROOT / f"docs/applications/{t.language}-services.md").read_text()
+    blocks = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     for file in (ROOT / "client/examples" / folder).iterdir():
         assert file.read_text() in blocks, f"the guide differs from {file.name}"
 

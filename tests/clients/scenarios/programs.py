@@ -28,7 +28,8 @@ async def python(t: Trial, source: str) -> asyncio.subprocess.Process:
 @Scenario(("python", "typescript"), tries=3)
 async def the_page_of_the_library_runs(t: Trial) -> None:
     if t.language == "python":
-        blocks = re.findall("```python\n(.*?)```", (HERE.parents[1] / "docs/applications/python.md").read_text(), re.DOTALL)
+        page = (HERE.parents[1] / "docs/applications/python.md").read_text()
+        blocks = re.findall("```python\n(.*?)```", page, re.DOTALL)
         await t.call("DELETE", "/v1/kv?prefix=app/")
         program = await python(t, "".join(blocks))
     else:
