@@ -12,15 +12,18 @@ need_namespaces() {
     "${isolated[@]}" ip link add lan type bridge || skip "this user cannot create namespaces, or ip is missing"
 }
 
-# run_stories SCRIPT STORY...: runs the script once for each story, concurrently and in namespaces of its own.
+# run_stories SCRIPT STORY...: runs the script once for each story, in namespaces of its own. Four run at once:
+# more would slow two cores so much that the printed commands exceed their time-outs.
 run_stories() {
-    local story failed=()
+    local story first at_once=4 failed=()
     need_namespaces
     export FOLLOWED=$work/followed
-    for story in "${@:2}"; do start "$story" "${isolated[@]}" "$1" "$story"; done
-    for story in "${@:2}"; do
-        finish "$story" || failed+=("$story")
-        cat "$work/$story.log"
+    for ((first = 2; first <= $#; first += at_once)); do
+        for story in "${@:first:at_once}"; do start "$story" "${isolated[@]}" "$1" "$story"; done
+        for story in "${@:first:at_once}"; do
+            finish "$story" || failed+=("$story")
+            cat "$work/$story.log"
+        done
     done
     [ "${#failed[@]}" -eq 0 ] || fail "${failed[*]}"
 }
