@@ -42,8 +42,8 @@ upkeep_of_archives() {
 
     eventually reports_lag 1
     follow 'Stop archiving'
-    # The metric outlasts the last report by a minute, which is as long as one `eventually` waits.
-    (eventually reports_lag 0) >/dev/null 2>&1 || eventually reports_lag 0
+    # The metric outlasts the last report by a minute.
+    patience=120 eventually reports_lag 0
     runs_elsewhere 'Recovery with Object Lock' 1 # in tests/archive/s3.sh
 }
 
