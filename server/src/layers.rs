@@ -1,4 +1,5 @@
-//! The layers of the server, and a test that all imports lead downwards.
+//! The layers within each crate of the server, and a test that all imports lead downwards. The compiler enforces the order
+//! of the crates.
 
 mod parts;
 mod planted;
@@ -6,9 +7,20 @@ mod store;
 
 use std::path::{Path, PathBuf};
 
-/// The modules of this crate from top to bottom. A module can import the modules in the lines below its own.
+/// The modules of a crate from top to bottom. A module can import the modules in the lines below its own.
 /// Modules in one line do not import each other. Tests can import everything.
-const LAYERS: &[&[&str]] = &[
+type Layers = &'static [&'static [&'static str]];
+
+/// The folder of each crate, relative to that of this one, and its layers.
+const CRATES: [(&str, Layers); 5] = [
+    ("src", SERVER),
+    ("core/src", CORE),
+    ("replica/src", &[&["replica"], &["answer_size", "cold_files"]]),
+    ("store/src", &[&["watch"], &["store"], &["client", "shares"]]),
+    ("log/src", LOG),
+];
+
+const SERVER: Layers = &[
     &["commands"],
     &["startup"],
     // Listeners.
@@ -28,7 +40,10 @@ const LAYERS: &[&[&str]] = &[
     &["config"],
     &["load", "permits"],
     &["sync"],
-    // The crate raftkv-core: the node without threads and connections.
+    &["system"],
+];
+
+const CORE: Layers = &[
     &["jobs"],
     &["life"],
     &["recovery"],
@@ -36,23 +51,9 @@ const LAYERS: &[&[&str]] = &[
     &["rate_limits"],
     &["rights"],
     &["internal"],
-    // The crates below the core. The compiler keeps their order.
-    &[
-        "answer_size",
-        "client",
-        "cold_files",
-        "disk",
-        "identity_file",
-        "log",
-        "membership",
-        "replica",
-        "shares",
-        "store",
-        "watch",
-    ],
-    // The server and the log each have such a module.
-    &["system"],
 ];
+
+const LOG: Layers = &[&["log"], &["identity_file"], &["disk", "membership"], &["system"]];
 
 /// Files outside of the layers: the roots of library and program, and these tests.
 const ROOTS: [&str; 6] = [
@@ -64,8 +65,8 @@ const ROOTS: [&str; 6] = [
     "layers/store.rs",
 ];
 
-fn layer_of(module: &str) -> Option<usize> {
-    LAYERS.iter().position(|layer| layer.contains(&module))
+fn layer_of(layers: Layers, module: &str) -> Option<usize> {
+    layers.iter().position(|layer| layer.contains(&module))
 }
 
 /// Collects all Rust files below `folder` except tests.
@@ -119,20 +120,24 @@ fn named_modules(line: &str, depth: usize) -> Vec<&str> {
 }
 
 /// Forbidden imports of a file, whose path is relative to `src`.
-fn forbidden_imports(file: &Path, text: &str) -> Vec<String> {
+fn forbidden_imports(layers: Layers, file: &Path, text: &str) -> Vec<String> {
     let modules = modules_of(file);
     let (own, file) = (modules[0].as_str(), file.display());
-    let Some(layer) = layer_of(own) else {
-        return vec![format!("{file}: add the module `{own}` to LAYERS")];
+    let Some(layer) = layer_of(layers, own) else {
+        return vec![format!(
+            "{file}: add the module `{own}` to the layers of its crate"
+        )];
     };
     let mut forbidden = Vec::new();
     for (number, line) in code_lines(text) {
         for module in named_modules(line, modules.len()) {
-            let problem = match layer_of(module) {
+            let problem = match layer_of(layers, module) {
                 _ if module == own => continue,
                 Some(imported) if imported > layer => continue,
                 Some(_) => format!("`{own}` must not import `{module}`"),
-                None => "name one module of LAYERS after `crate::`".to_owned(),
+                // The root of the crate imports this module from a lower crate.
+                None if module.starts_with(char::is_lowercase) => continue,
+                None => "name one module after `crate::`".to_owned(),
             };
             forbidden.push(format!("{file}:{number}: {problem}: {}", line.trim()));
         }
@@ -143,7 +148,7 @@ fn forbidden_imports(file: &Path, text: &str) -> Vec<String> {
 #[test]
 fn imports_lead_to_lower_layers() {
     let mut forbidden = Vec::new();
-    for folder in ["src", "core/src"] {
+    for (folder, layers) in CRATES {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
         let mut files = Vec::new();
         sources(&root, &mut files);
@@ -151,7 +156,8 @@ fn imports_lead_to_lower_layers() {
         for path in files {
             let file = path.strip_prefix(&root).unwrap();
             if !ROOTS.iter().any(|exempt| file == Path::new(exempt)) {
-                forbidden.extend(forbidden_imports(file, &std::fs::read_to_string(&path).unwrap()));
+                let text = std::fs::read_to_string(&path).unwrap();
+                forbidden.extend(forbidden_imports(layers, file, &text));
             }
         }
     }
@@ -160,29 +166,34 @@ fn imports_lead_to_lower_layers() {
 
 #[test]
 fn a_forbidden_import_is_reported_with_file_and_line() {
-    let reports = |file: &str, text: &str| forbidden_imports(Path::new(file), text);
+    let reports = |layers, file: &str, text: &str| forbidden_imports(layers, Path::new(file), text);
     assert_eq!(
-        reports("disk/real.rs", "use std::io;\nuse crate::replica::Event;\n"),
-        ["disk/real.rs:2: `disk` must not import `replica`: use crate::replica::Event;"]
+        reports(LOG, "disk/real.rs", "use std::io;\nuse crate::log::Log;\n"),
+        ["disk/real.rs:2: `disk` must not import `log`: use crate::log::Log;"]
     );
-    for (file, line) in [
-        ("native/accept.rs", "use crate::http::bad_request;"),
-        ("native/accept.rs", "    super::super::http::bad_request();"),
-        ("config.rs", "use super::startup::Server;"),
-        ("disk/mod.rs", "pub(in crate::store) use real::Real;"),
-        ("disk/mod.rs", "use crate::{log, store};"),
-        ("disk/mod.rs", "use crate::ServerError;"),
-        ("new/mod.rs", ""),
+    for (layers, file, line) in [
+        (SERVER, "native/accept.rs", "use crate::http::bad_request;"),
+        (
+            SERVER,
+            "native/accept.rs",
+            "    super::super::http::bad_request();",
+        ),
+        (SERVER, "config.rs", "use super::startup::Server;"),
+        (SERVER, "config.rs", "use crate::ServerError;"),
+        (SERVER, "new/mod.rs", ""),
+        (LOG, "disk/mod.rs", "pub(in crate::log) use real::Real;"),
+        (LOG, "disk/mod.rs", "use crate::{log, system};"),
     ] {
-        assert_eq!(reports(file, line).len(), 1, "{file}: {line}");
+        assert_eq!(reports(layers, file, line).len(), 1, "{file}: {line}");
     }
-    for (file, line) in [
-        ("http/api.rs", "use crate::runtime::NodeHandle;"),
-        ("http/calls/mod.rs", "use super::super::http::api::Api;"),
-        ("disk/simulated/state.rs", "use super::super::real::File;"),
-        ("disk/mod.rs", "/// See [`crate::replica`]."),
-        ("disk/mod.rs", "mod tests {\n    use crate::replica::Event;"),
+    for (layers, file, line) in [
+        (SERVER, "http/api.rs", "use crate::runtime::NodeHandle;"),
+        (SERVER, "http/calls/mod.rs", "use super::super::http::api::Api;"),
+        (SERVER, "config.rs", "use crate::store::StoreError;"),
+        (LOG, "disk/simulated/state.rs", "use super::super::real::File;"),
+        (LOG, "disk/mod.rs", "/// See [`crate::log`]."),
+        (LOG, "disk/mod.rs", "mod tests {\n    use crate::log::Log;"),
     ] {
-        assert_eq!(reports(file, line), Vec::<String>::new());
+        assert_eq!(reports(layers, file, line), Vec::<String>::new());
     }
 }

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::{code_lines, is_of_name, modules_of, sources};
+use super::{Layers, code_lines, is_of_name, layer_of, modules_of, sources};
 
-/// The modules of `replica` from top to bottom, with the meaning of [`super::LAYERS`].
-const REPLICA: &[&[&str]] = &[
+/// The modules of `replica`.
+const REPLICA: Layers = &[
     &["released"],
     &["interface"],
     &["formed"],
@@ -20,8 +20,8 @@ const REPLICA: &[&[&str]] = &[
     &["planted"],
 ];
 
-/// The modules of `store` from top to bottom, likewise.
-const STORE: &[&[&str]] = &[
+/// The modules of `store`.
+const STORE: Layers = &[
     &["salvage", "survey"],
     &["apply"],
     &["flush", "snapshot"],
@@ -34,8 +34,7 @@ const STORE: &[&[&str]] = &[
 ];
 
 fn level_of(folder: &str, part: &str) -> Option<usize> {
-    let parts = if folder == "store" { STORE } else { REPLICA };
-    parts.iter().position(|level| level.contains(&part))
+    layer_of(if folder == "store" { STORE } else { REPLICA }, part)
 }
 
 /// A word, `::` or another character of the code, after the number of its line.
