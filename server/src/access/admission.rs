@@ -5,7 +5,7 @@ mod leases;
 mod new_ids;
 
 use raftkv_protocol::internal::BACKUP_ROLE;
-use raftkv_protocol::internal::Part;
+use raftkv_protocol::internal::{Part, decode_inner};
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
     LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, decode_command,
@@ -39,7 +39,8 @@ impl Grants {
             if lacks_id {
                 // An id with an owner has only 32 random bits, so a lease gets one only if its quota depends on it.
                 let needs_none = self.is_administrator()
-                    || (self.is_charged_by_guard && granted_lease(&decoded(command.encoded())?).is_some());
+                    || (self.is_charged_by_guard
+                        && granted_lease(&decoded_inner(command.encoded())?).is_some());
                 new_ids::draw(command, self.owner.filter(|_| !needs_none))?;
             }
             // A node has no name, so a forwarded write keeps its author.
@@ -324,19 +325,25 @@ fn alternatives(granted: &[KeySpan]) -> String {
     }
 }
 
-/// The id of the lease that a command grants. It is 0 if the server chooses it.
+/// The id of the lease that a command from [`decoded_inner`] grants. It is 0 if the server chooses it.
 fn granted_lease(command: &Command<'_>) -> Option<LeaseId> {
-    let mut granted = None;
-    command.walk(|part| {
-        if let Part::NewLease(id) = part {
-            granted = Some(id.unwrap_or(LeaseId(0)));
-        }
-    });
-    granted
+    match command {
+        Command::GrantLease { id, .. } => Some(id.unwrap_or(LeaseId(0))),
+        _ => None,
+    }
 }
 
 fn decoded(command: &[u8]) -> Result<Command<'_>, Failure> {
-    decode_command(command).map_err(|error| Failure::new(ErrorCode::BadRequest, error.to_string()))
+    decode_command(command).map_err(bad_request)
+}
+
+/// The command below an idempotency key, or the command itself if it has none.
+fn decoded_inner(command: &[u8]) -> Result<Command<'_>, Failure> {
+    decode_inner(command).map_err(bad_request)
+}
+
+fn bad_request(error: impl ToString) -> Failure {
+    Failure::new(ErrorCode::BadRequest, error.to_string())
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use raftkv_protocol::{
 };
 
 use super::super::Users;
-use super::{Admitted, Basis, Grants, decoded, granted_lease};
+use super::{Admitted, Basis, Grants, decoded_inner, granted_lease};
 
 /// Size by which a guard can take a command beyond the limit of requests. Frames between nodes have this room.
 const SPARE_BYTES: usize = 2 << 10;
@@ -31,7 +31,7 @@ impl Grants {
             Basis::File(_) if self.is_administrator() => command.exempt_from_quota(),
             Basis::File(_) => {
                 // The guard of a grant names the client that the lease is charged to.
-                let plain = decoded(command.encoded())?;
+                let plain = decoded_inner(command.encoded())?;
                 let mut leases = plain.used_leases().into_iter().chain(granted_lease(&plain));
                 if leases.any(|id| !self.owns(Owner::of_lease(id))) {
                     let (name, writes) = (self.name.as_str().into(), self.rights.writes.as_slice().into());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseId, LeaseQuery, Limits, Owner, Request, Response,
+    Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseQuery, Limits, Owner, Request, Response,
 };
 
 use super::super::audit::Entry;
@@ -18,7 +18,7 @@ use super::super::limiter::Charge;
 use super::super::users::barrier;
 use super::guards::refuse_guard;
 use super::new_ids::refuse_drawn_id;
-use super::{Grants, Right, decoded};
+use super::{Grants, Right, decoded, decoded_inner};
 use crate::replica::NO_LEADER_FOR_CHANGE;
 
 /// A request that its client may send.
@@ -141,7 +141,7 @@ impl Admitted {
         let admitted = grants.admit(request.clone(), limits)?;
         let (id, purpose) = match (&request, &admitted) {
             (Request::Lease(LeaseQuery::One(id)), _) => (*id, Purpose::Show),
-            (Request::Write(asked), Request::Write(command)) => match decoded(command.encoded())? {
+            (Request::Write(asked), Request::Write(command)) => match decoded_inner(command.encoded())? {
                 Command::GrantLease { id: Some(id), .. }
                     if Owner::of_lease(id).is_some()
                         && matches!(decoded(asked.encoded())?, Command::GrantLease { id: None, .. }) =>
@@ -156,11 +156,11 @@ impl Admitted {
                         },
                     )
                 }
-                command => match revoked_lease(&command) {
-                    // The state machine checks the keys of the other leases.
-                    Some(id) if !grants.is_user() && !grants.shares(id) => (id, Purpose::Revoke(admitted)),
-                    _ => return Ok(admitted.into()),
-                },
+                // The state machine checks the keys of the other leases.
+                Command::RevokeLease { id } if !grants.is_user() && !grants.shares(id) => {
+                    (id, Purpose::Revoke(admitted))
+                }
+                _ => return Ok(admitted.into()),
             },
             _ => return Ok(admitted.into()),
         };
@@ -264,13 +264,5 @@ impl Observer {
             Observer::Charge(charge) => charge.answered(&mut response),
         }
         ControlFlow::Break(response)
-    }
-}
-
-fn revoked_lease(command: &Command<'_>) -> Option<LeaseId> {
-    match command {
-        Command::RevokeLease { id } => Some(*id),
-        Command::Once { command, .. } => revoked_lease(&decoded(command).ok()?),
-        _ => None,
     }
 }
