@@ -56,6 +56,7 @@ type cluster struct {
 	// The end of the previous load.
 	idleSince     time.Time
 	hasNativeKeys bool
+	hasLeasedKeys bool
 	isWarm        bool
 	// The quiet client of a flood also opens new connections.
 	isShortOfConnections bool

@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand"
 	"time"
 
+	"go.etcd.io/etcd/clientv3"
 	pb "go.etcd.io/etcd/etcdserver/etcdserverpb"
 )
 
@@ -57,4 +59,30 @@ func leases(c *cluster) {
 	headline(m.reportRate())
 	m.report("syncs per second", m.syncs/m.wall.Seconds())
 	m.reportCPU()
+}
+
+// leasedStart restarts a node with many leased keys. It keeps them for the later rounds.
+func leasedStart(c *cluster) {
+	const leases, keysEach = 1000, 100
+	keys := scaled(4000000)
+	if !c.hasLeasedKeys {
+		c.empty()
+		var ids [leases]clientv3.LeaseID
+		for i := range ids {
+			ids[i] = must(c.Grant(ctx, 86400)).ID
+		}
+		prepare(keys/keysEach, func(i int) error {
+			var puts [keysEach]clientv3.Op
+			for j := range puts {
+				key := fmt.Sprintf("session/%016x", rand.Uint64())
+				puts[j] = clientv3.OpPut(key, "", clientv3.WithLease(ids[i%leases]))
+			}
+			return errorOf(c.Txn(ctx).Then(puts[:]...).Commit())
+		})
+		c.hasLeasedKeys = true
+	}
+	c.kill()
+	c.start()
+	c.report("start with "+grouped(keys)+" leased keys: CPU, s", c.cpu().Seconds())
+	c.report("start with "+grouped(keys)+" leased keys: memory, MB", c.leader.memoryBytes()/mb)
 }

@@ -99,6 +99,7 @@ var loads = []load{
 	{"connections", oneNode, 0, connections, "20,000 connections with one watch each"},
 	{"idle-lease", oneNode, 0, idleLease, "syncs for one idle lease"},
 	{"leases", oneNode, inSummary, leases, "2,000 renewals per second on 200 streams; 100 clients in a closed loop"},
+	{"leased-start", oneNode, 0, leasedStart, "CPU and memory for the start of a node with 4 million leased keys"},
 	{"native", threeNodes, inSummary, native, "puts and gets of kvbench in the protocol of each store, on 16 to 1,024 connections"},
 	{"watched-key", threeNodes, inSummary, watchedKey, "puts of a quiet client beside 2,000 connections that watch one key"},
 	{"new-watches", threeNodes, inSummary, newWatches, "3,000 new watches on a follower, at once and one after another"},
