@@ -135,6 +135,8 @@ pub(in crate::store) struct Leases {
     listed: OnceLock<Vec<(LeaseId, Key)>>,
     /// Leases granted, renewed or ended since the last freeze.
     changed: BTreeSet<LeaseId>,
+    /// The attached key that was restored last.
+    last_restored: Vec<u8>,
 }
 
 /// The keys of a lease.
@@ -283,16 +285,29 @@ impl Leases {
 
     /// Attaches a key that has no lease, as part of a write of the key.
     pub(in crate::store) fn attach(&mut self, key: &[u8], id: LeaseId) {
+        let slot = self.add_to_set(id, |keys| keys.insert(key, []));
+        self.attached.insert(key, slot);
+    }
+
+    /// Lets `add` add a key to those of a lease, and charges its memory.
+    fn add_to_set(&mut self, id: LeaseId, add: impl FnOnce(&mut PackedKeys)) -> Slot {
         let set = self.keys.entry(id).or_insert_with(|| KeySet {
             holder: self.table.get(&id).and_then(|lease| lease.holder(id)),
             keys: PackedKeys::default(),
             slot: self.attached.open(id),
         });
-        self.attached.insert(key, set.slot);
         let before = set.memory_bytes();
-        set.keys.insert(key, []);
-        let (holder, after) = (set.holder, set.memory_bytes());
+        add(&mut set.keys);
+        let (holder, slot, after) = (set.holder, set.slot, set.memory_bytes());
         self.charge(holder, before, after);
+        slot
+    }
+
+    /// Builds the index of the attached keys after the last stored row. The rows are sorted by lease, so one merge
+    /// is much faster than a search for each key.
+    pub(super) fn finish_restore(&mut self) {
+        self.attached
+            .fill(self.keys.values().map(|set| (&set.keys, set.slot)));
     }
 
     /// Detaches a key from its lease, before a write or delete of the key. Takes constant time while no key
@@ -337,7 +352,9 @@ impl Table for Leases {
         } else {
             planted!("lease_comes_back_without_its_keys" => return Ok(()));
             let (id, key) = rows::attached_of_row(key).ok_or(SHORT_KEY)?;
-            self.attach(key.as_bytes(), id);
+            let mut last = std::mem::take(&mut self.last_restored);
+            self.add_to_set(id, |keys| keys.push(&mut last, key.as_bytes(), []));
+            self.last_restored = last;
         }
         Ok(())
     }

@@ -208,6 +208,7 @@ pub fn tables_in(view: &impl BaseView) -> Result<Tables, StoreError> {
         }
         tables.restore(&key, &value)?;
     }
+    tables.leases.finish_restore();
     assert_eq!(tables.changed_bytes(), 0, "restored rows are no changes");
     Ok(tables)
 }

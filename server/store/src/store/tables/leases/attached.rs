@@ -47,6 +47,16 @@ impl Attached {
         self.slots[slot.0 as usize].1 += 1;
     }
 
+    /// Takes the keys of all leases at once, while there are none yet.
+    pub(super) fn fill<'k>(&mut self, sets: impl Iterator<Item = (&'k PackedKeys, Slot)>) {
+        assert!(self.is_empty(), "only a restore fills the keys");
+        let sets = Vec::from_iter(sets.map(|(keys, slot)| {
+            self.slots[slot.0 as usize].1 = keys.len();
+            (keys, slot.0.to_le_bytes())
+        }));
+        self.keys = PackedKeys::union(&sets);
+    }
+
     pub(super) fn remove(&mut self, key: &[u8]) -> Option<LeaseId> {
         let slot = u32::from_le_bytes(self.keys.remove(key)?);
         let (id, count) = &mut self.slots[slot as usize];

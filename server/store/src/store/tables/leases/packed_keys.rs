@@ -3,8 +3,9 @@
 //! The keys are in blocks, whose first key is whole. An entry of a block has the length of the omitted prefix, the length
 //! of the rest, the rest, and a value of `N` bytes. A length takes one byte, or five from [`LONG`] on.
 
-use std::cmp::Ordering;
-use std::collections::VecDeque;
+use std::cmp::{Ordering, Reverse};
+use std::collections::binary_heap::PeekMut;
+use std::collections::{BinaryHeap, VecDeque};
 
 use crate::store::records::key::Key;
 
@@ -50,7 +51,54 @@ struct Place {
     with_next: usize,
 }
 
+/// A position in one of the sets that [`PackedKeys::union`] merges. There can be millions of those, and it is much
+/// smaller than an iterator.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Cursor {
+    key: Vec<u8>,
+    set: usize,
+    /// The entry after `key`.
+    block: usize,
+    offset: usize,
+}
+
+impl Cursor {
+    /// Moves to the next key; `None`: the set has no further one.
+    fn advance(&mut self, set: &PackedKeys) -> Option<()> {
+        let block = set.blocks.get(self.block)?;
+        let entry = block.entry(self.offset)?;
+        self.key.truncate(entry.shared);
+        self.key.extend_from_slice(entry.rest);
+        self.offset = entry.end;
+        if self.offset == block.bytes.len() {
+            (self.block, self.offset) = (self.block + 1, 0);
+        }
+        Some(())
+    }
+}
+
 impl<const N: usize> PackedKeys<N> {
+    /// The keys of all sets, each with the value of the first set that has it.
+    pub(super) fn union(sets: &[(&PackedKeys, [u8; N])]) -> PackedKeys<N> {
+        let mut cursors = BinaryHeap::with_capacity(sets.len());
+        for (set, (keys, _)) in sets.iter().enumerate() {
+            let mut cursor = Cursor {
+                set,
+                ..Cursor::default()
+            };
+            cursors.extend(cursor.advance(keys).map(|()| Reverse(cursor)));
+        }
+        let (mut union, mut last) = (PackedKeys::default(), Vec::new());
+        while let Some(mut lowest) = cursors.peek_mut() {
+            let (keys, value) = sets[lowest.0.set];
+            union.push(&mut last, &lowest.0.key, value);
+            if lowest.0.advance(keys).is_none() {
+                PeekMut::pop(lowest);
+            }
+        }
+        union
+    }
+
     pub(in crate::store) fn len(&self) -> usize {
         self.count
     }
@@ -86,12 +134,32 @@ impl<const N: usize> PackedKeys<N> {
 
     /// Adds a key, unless it is there.
     pub(super) fn insert(&mut self, key: &[u8], value: [u8; N]) {
-        let place = self.place(key);
+        self.add(&self.place(key), key, value);
+    }
+
+    /// Like [`PackedKeys::insert`] for ascending keys, which need no search. `last` has the key of the previous call,
+    /// and gets this one.
+    pub(super) fn push(&mut self, last: &mut Vec<u8>, key: &[u8], value: [u8; N]) {
+        let end = self.blocks.back().map(|block| {
+            assert!(last[..] <= *key, "the keys ascend");
+            Place {
+                block: self.blocks.len() - 1,
+                offset: block.bytes.len(),
+                is_taken: last == key,
+                with_previous: common(last, key),
+                with_next: 0,
+            }
+        });
+        self.add(&end.unwrap_or_default(), key, value);
+        key.clone_into(last);
+    }
+
+    fn add(&mut self, place: &Place, key: &[u8], value: [u8; N]) {
         if !place.is_taken {
             self.count += 1;
             self.key_bytes += key.len() as u64;
             self.distinct_bytes += place.distinct_bytes(key);
-            self.insert_at(&place, key, value);
+            self.insert_at(place, key, value);
         }
     }
 
@@ -318,6 +386,36 @@ mod tests {
             key.extend(std::iter::repeat_n(rng.u8(..3) * 127, length));
         }
         key
+    }
+
+    #[test]
+    fn a_union_equals_the_set_into_which_each_key_was_inserted() {
+        for (seed, run) in [1, 9, 255, 700].into_iter().enumerate() {
+            let mut rng = fastrand::Rng::with_seed(seed as u64);
+            let (mut sets, mut expected) = (Vec::new(), PackedKeys::<1>::default());
+            for (number, count) in (0..).zip([0, 1, 900, 20, 300]) {
+                let mut keys = Vec::from_iter((0..count).map(|_| drawn_key(&mut rng, run)));
+                keys.sort();
+                let (mut set, mut last) = (PackedKeys::default(), b"of another set".to_vec());
+                for key in &keys {
+                    set.push(&mut last, key, []);
+                    expected.insert(key, [number]);
+                }
+                sets.push((set, [number]));
+            }
+            let union = PackedKeys::union(&Vec::from_iter(sets.iter().map(|(set, value)| (set, *value))));
+            let content = |set: &PackedKeys<1>| {
+                let values = set.keys_from(&[]).map(|key| (set.get(key.as_bytes()), key));
+                (
+                    Vec::from_iter(values),
+                    set.len(),
+                    set.key_bytes(),
+                    set.distinct_bytes(),
+                )
+            };
+            assert_eq!(content(&union), content(&expected));
+            assert!(union.blocks.len() > 3, "{}", union.blocks.len());
+        }
     }
 
     #[test]
