@@ -39,12 +39,12 @@ impl Store {
 
     /// The budget of the memtables if the bulk of large values is charged `extra` more times, in bytes.
     fn memtables_budget(&self, extra: u64) -> u64 {
-        let whole = self.config.memtables_bytes;
-        if !self.has_flexible_budget || !self.rules.stores_values_apart {
+        let (whole, bulk) = (self.config.memtables_bytes, self.memtables.bulk_bytes());
+        if bulk == 0 || !self.has_flexible_budget || !self.rules.stores_values_apart {
             return whole;
         }
         let size = self.memtables_bytes().0.max(1);
-        let share_per_mille = self.memtables.bulk_bytes() * 1000 / size;
+        let share_per_mille = bulk * 1000 / size;
         whole.saturating_mul(1000) / (1000 + extra * share_per_mille)
     }
 
