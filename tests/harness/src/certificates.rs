@@ -7,10 +7,7 @@ use bytes::BytesMut;
 use raftkv_tls::{ClientTls, Stream, TlsFiles};
 use tokio::net::TcpStream;
 
-use super::{Deadline, Kvctl, Printed, ok};
-
-/// Timeout in seconds for operations that take less than a second on an idle machine.
-const GENEROUS: u64 = 60;
+use super::{Kvctl, LONG_PATIENCE, Printed, ok};
 
 /// TLS flags of a node whose working directory contains the certificates in `certificates`.
 pub const TLS_FLAGS: [&str; 6] = [
@@ -143,10 +140,10 @@ impl Certificates {
 /// Runs a future to completion on a runtime of its own.
 ///
 /// # Panics
-/// Panics if the future takes too long.
+/// Panics if the future takes longer than [`LONG_PATIENCE`].
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let within = async { tokio::time::timeout(Deadline::seconds(GENEROUS).left(), future).await };
+    let within = async { tokio::time::timeout(LONG_PATIENCE, future).await };
     runtime
         .expect("a runtime")
         .block_on(within)

@@ -9,11 +9,26 @@ use ureq::http::{HeaderMap, HeaderValue, Request, Response};
 use ureq::middleware::MiddlewareNext;
 use ureq::{Agent, SendBody};
 
-use super::PATIENCE;
+use super::LONG_PATIENCE;
 
 /// Timeout for the status of a node. A node that exceeds it counts as silent, because a paused node never
 /// answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Time limits of a request.
+#[derive(Clone, Copy, Debug)]
+struct Timeouts {
+    /// For each step up to the header of the answer.
+    step: Duration,
+    /// For the whole body of the answer. It includes the time in which a test holds a stream without reading it.
+    body: Duration,
+}
+
+/// Limits that only end a test that hangs.
+const PATIENT: Timeouts = Timeouts {
+    step: Duration::from_secs(60),
+    body: LONG_PATIENCE,
+};
 
 /// Answer with any status.
 #[derive(Clone, Debug)]
@@ -70,10 +85,10 @@ pub struct Status {
 /// Returns an HTTP client that treats every status as an answer.
 #[must_use]
 pub fn agent() -> Agent {
-    agent_with(PATIENCE, None)
+    agent_with(PATIENT, None)
 }
 
-fn agent_with(timeout: Duration, token: Option<&str>) -> Agent {
+fn agent_with(timeouts: Timeouts, token: Option<&str>) -> Agent {
     let mut config = Agent::config_builder().http_status_as_error(false).proxy(None);
     if let Some(token) = token {
         let field = HeaderValue::try_from(format!("Bearer {token}")).expect("a token is text");
@@ -85,14 +100,14 @@ fn agent_with(timeout: Duration, token: Option<&str>) -> Agent {
         );
     }
     // With a limit for the whole call, ureq starts a thread for each request, to resolve its address.
-    let limit = Some(timeout);
+    let limit = Some(timeouts.step);
     let config = config
         .timeout_connect(limit)
         .timeout_send_request(limit)
         .timeout_send_body(limit);
     config
         .timeout_recv_response(limit)
-        .timeout_recv_body(limit)
+        .timeout_recv_body(Some(timeouts.body))
         .build()
         .into()
 }
@@ -146,8 +161,18 @@ impl HttpClient {
     /// Like [`HttpClient::new`], with a token for all requests.
     #[must_use]
     pub fn with_token(port: u16, timeout: Duration, token: Option<&str>) -> HttpClient {
+        let (step, body) = (timeout, timeout);
+        HttpClient::with_timeouts(port, Timeouts { step, body }, token)
+    }
+
+    /// Returns a client that waits as long as [`agent`] does.
+    pub(crate) fn patient(port: u16, token: Option<&str>) -> HttpClient {
+        HttpClient::with_timeouts(port, PATIENT, token)
+    }
+
+    fn with_timeouts(port: u16, timeouts: Timeouts, token: Option<&str>) -> HttpClient {
         HttpClient {
-            agent: agent_with(timeout, token),
+            agent: agent_with(timeouts, token),
             base: format!("http://127.0.0.1:{port}"),
         }
     }

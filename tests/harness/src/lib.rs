@@ -49,4 +49,4 @@ pub use kvctl::{Kvctl, Printed, RunningKvctl, ok};
 pub use node::{Exit, Node, NodeFlags};
 pub use ports::{ConventionPorts, PortBlock};
 pub use skip::skip;
-pub use wait::{Deadline, PATIENCE, eventually, wait_for};
+pub use wait::{Deadline, LONG_PATIENCE, PATIENCE, eventually, wait_for};

@@ -10,13 +10,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::{Binaries, Deadline, HttpClient, Kvctl, PATIENCE, agent, metric, wait_for};
+use super::{Binaries, Deadline, HttpClient, Kvctl, PATIENCE, Status, agent, metric, wait_for};
 
 /// Maximum time between a signal that ends a process and its end.
 const END_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Timeout of the harness's own requests.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The variable of `--threads`.
 const THREADS: &str = "RAFTKV_THREADS";
@@ -72,7 +69,7 @@ impl Node {
     #[must_use]
     pub fn new(flags: NodeFlags, directory: &Path) -> Node {
         Node {
-            http: HttpClient::new(flags.http_port, REQUEST_TIMEOUT),
+            http: HttpClient::patient(flags.http_port, None),
             directory: directory.to_owned(),
             process: None,
             read_bytes: 0,
@@ -204,7 +201,7 @@ impl Node {
 
     /// Makes the client of [`Node::http`] send this token.
     pub(crate) fn use_token(&mut self, token: Option<&str>) {
-        self.http = HttpClient::with_token(self.flags.http_port, REQUEST_TIMEOUT, token);
+        self.http = HttpClient::patient(self.flags.http_port, token);
     }
 
     /// Returns the name of the node.
@@ -235,6 +232,16 @@ impl Node {
     #[must_use]
     pub fn kvctl(&self) -> Kvctl {
         Kvctl::new(&[self.native_port()])
+    }
+
+    /// Returns the status. Unlike [`HttpClient::status`], it waits for a node that is slow to answer.
+    ///
+    /// # Panics
+    /// Panics if no answer arrives.
+    #[must_use]
+    #[track_caller]
+    pub fn status(&self) -> Status {
+        wait_for("a status", Deadline::after(PATIENCE), || self.http.status())
     }
 
     /// Returns the text of `/metrics`.

@@ -10,6 +10,9 @@ const LOOK_EVERY: (Duration, Duration) = (Duration::from_millis(10), Duration::f
 /// Sufficient for one operation on any machine. A test that exceeds it has failed.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Sufficient for many operations, or for a large transfer, on a busy machine. It only ends a test that hangs.
+pub const LONG_PATIENCE: Duration = Duration::from_secs(300);
+
 /// Time by which an event must have happened.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline(Instant);

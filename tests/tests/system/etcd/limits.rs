@@ -6,7 +6,7 @@ use std::process::Command;
 use bytes::Bytes;
 use raftkv_client::{Client, KeySpan, Operation, Revision, Transaction, WatchEvent, WatchItem};
 use raftkv_etcd::messages::*;
-use raftkv_harness::{Binaries, Cluster, Deadline, PATIENCE, agent, block_on, ok};
+use raftkv_harness::{Binaries, Cluster, Deadline, LONG_PATIENCE, agent, block_on, ok};
 use raftkv_protocol::MAX_VALUE_BYTES;
 
 use super::{Etcd, filled, message, next};
@@ -151,7 +151,7 @@ fn each_list_of_a_transaction_has_up_to_10_000_operations() {
 
 fn client(cluster: &Cluster, node: usize) -> Client {
     let builder = Client::builder().endpoints(&cluster.endpoints()[node..=node]);
-    builder.timeout(PATIENCE).build().expect("a client")
+    builder.timeout(LONG_PATIENCE).build().expect("a client")
 }
 
 fn download(cluster: &Cluster, node: usize, path: &str) -> Vec<u8> {

@@ -148,7 +148,7 @@ fn leader_that_stood_still_serves_no_read_that_others_have_overtaken() {
 fn follower_that_returns_does_not_depose_the_leader() {
     let cluster = Cluster::start_with_proxies(3);
     let leader = cluster.wait_for_leader(Deadline::seconds(GENEROUS));
-    let term = cluster.node(leader).http().status().expect("a status").term;
+    let term = cluster.node(leader).status().term;
     for follower in (0..3).filter(|&node| node != leader) {
         cluster.network().isolate(follower);
         wait_for(
@@ -173,7 +173,7 @@ fn follower_that_returns_does_not_depose_the_leader() {
             200
         );
     }
-    let status = cluster.node(leader).http().status().expect("a status");
+    let status = cluster.node(leader).status();
     assert_eq!((status.role.as_str(), status.term), ("leader", term));
 }
 

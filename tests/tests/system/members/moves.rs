@@ -561,5 +561,5 @@ fn a_single_node_uses_no_earlier_term_after_a_restart() {
     cluster.kill9_all();
     cluster.start_all();
     cluster.wait_until_ready();
-    assert!(cluster.node(0).http().status().expect("a status").term >= 10 * seconds);
+    assert!(cluster.node(0).status().term >= 10 * seconds);
 }

@@ -137,7 +137,7 @@ fn watchers_see_the_history_once_and_in_order_while_nodes_are_killed() {
         drop(load.finish());
     }
     cluster.wait_until_caught_up();
-    let last = Revision(cluster.node(0).http().status().expect("a status").revision);
+    let last = Revision(cluster.node(0).status().revision);
     tell.send(Some(last)).expect("the watchers are running");
     let end = Deadline::seconds(PROGRESS_SECONDS);
     wait_for("all watchers to have everything", end, || {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use raftkv_harness::{Cluster, PATIENCE, agent, delete, eventually, get};
 use serde_json::{Value, json};
 
-use crate::start_nodes;
+use crate::{start_nodes, start_nodes_with};
 
 /// One event.
 #[derive(Debug)]
@@ -128,7 +128,7 @@ fn a_slow_client_gets_every_event_unless_it_asked_to_be_dropped() {
     // Together more than the buffers of a socket hold.
     const PUTS: u64 = 32;
     let value = "v".repeat(512 << 10);
-    let cluster = start_nodes(1);
+    let cluster = start_nodes_with(1, &["--request-timeout-ms=60s"]);
     let [mut patient, mut dropped] = ["every", "drop"].map(|when_slow| {
         let url = cluster.url(0, &format!("/v1/watch?key=a&when_slow={when_slow}"));
         let mut stream = Stream::open(&url, None);
@@ -136,7 +136,7 @@ fn a_slow_client_gets_every_event_unless_it_asked_to_be_dropped() {
         stream
     });
     for _ in 0..PUTS {
-        cluster.set(0, "a", &value);
+        assert_eq!(cluster.set(0, "a", &value).status, 200);
     }
     let mut events = std::iter::from_fn(|| dropped.next()).take(PUTS as usize);
     let end = events.find(|event| event.name != "put").expect("an error");

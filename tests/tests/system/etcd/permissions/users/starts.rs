@@ -34,7 +34,9 @@ fn start(cluster: &mut Cluster, node: usize) {
 
 /// Returns whether an HTTP answer contains the secret before it ends.
 fn shows_secret(url: &str) -> bool {
-    let Ok(response) = agent().get(url).call() else {
+    // A watch without events has no other end.
+    let request = agent().get(url).config().timeout_recv_body(Some(PATIENCE));
+    let Ok(response) = request.build().call() else {
         return false;
     };
     let (mut body, mut text, mut piece) = (response.into_body().into_reader(), Vec::new(), [0; 4096]);
