@@ -1,15 +1,18 @@
 //! A node whose memory is capped at 512 MiB, with calls that together would take more.
 
+use std::cell::Cell;
 use std::io::Write;
+use std::ops::RangeInclusive;
 use std::process::Command;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::join_all;
 use raftkv_client::Client;
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Code, Message};
-use raftkv_harness::{Binaries, Cluster, PATIENCE, agent, block_on, eventually, post};
+use raftkv_harness::{
+    Binaries, Cluster, Deadline, LONG_PATIENCE, PATIENCE, agent, block_on, eventually, post, wait_for,
+};
 use raftkv_protocol::{self as native, CheckedCommand, Hello, Limits, RequestId, Speaker};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -18,6 +21,12 @@ use super::{Etcd, filled, message, streams};
 use crate::start_nodes_with;
 
 const MB: usize = 1_000_000;
+
+/// Starts nodes whose calls wait for memory as long as it takes, and whose leader stays while it is busy.
+fn start_patient(count: usize, flags: &[&str]) -> Cluster {
+    let timeouts = ["--request-timeout-ms=600s", "--election-timeout-ms=10s"];
+    start_nodes_with(count, &[&timeouts, flags].concat())
+}
 
 fn restart_capped(cluster: &mut Cluster) {
     cluster.stop(0);
@@ -30,7 +39,7 @@ fn restart_capped(cluster: &mut Cluster) {
 }
 
 fn capped(flags: &[&str]) -> Cluster {
-    let mut cluster = start_nodes_with(1, flags);
+    let mut cluster = start_patient(1, flags);
     restart_capped(&mut cluster);
     cluster
 }
@@ -287,7 +296,7 @@ fn large_responses_wait_for_each_other_and_not_for_a_client_that_does_not_read()
 
 #[test]
 fn a_large_range_of_the_gateway_is_not_in_memory_twice() {
-    let mut cluster = start_nodes_with(1, &["--overlay-mib", "32"]);
+    let mut cluster = start_patient(1, &["--overlay-mib", "32"]);
     block_on(async { Etcd::of(&cluster, 0).await.fill(150, MB).await });
     restart_capped(&mut cluster);
     let request = agent().post(cluster.url(0, "/v3/kv/range"));
@@ -323,8 +332,7 @@ fn native_gets(numbers: std::ops::Range<usize>) -> BytesMut {
 #[test]
 fn unread_values_of_medium_size_count_against_the_budget() {
     const VALUES: usize = 4000;
-    let flags = "--request-timeout-ms 600000 --overlay-mib 8 --cache-mib 8";
-    let mut cluster = start_nodes_with(1, &Vec::from_iter(flags.split(' ')));
+    let mut cluster = start_patient(1, &["--overlay-mib", "8", "--cache-mib", "8"]);
     block_on(async { Etcd::of(&cluster, 0).await.fill(VALUES, 16_000).await });
     restart_capped(&mut cluster);
     block_on(async {
@@ -342,8 +350,7 @@ fn unread_values_of_medium_size_count_against_the_budget() {
 #[test]
 fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
     let count = std::env::var("COLD_VALUES").map_or(600, |count| count.parse().unwrap());
-    let flags = "--request-timeout-ms 600000 --overlay-mib 32 --cache-mib 8";
-    let mut cluster = start_nodes_with(1, &Vec::from_iter(flags.split(' ')));
+    let mut cluster = start_patient(1, &["--overlay-mib", "32", "--cache-mib", "8"]);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -363,7 +370,7 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
     restart_capped(&mut cluster);
     let client = Client::builder()
         .endpoints(cluster.endpoints())
-        .timeout(10 * PATIENCE);
+        .timeout(LONG_PATIENCE);
     runtime.block_on(async {
         let (client, etcd) = (client.build().unwrap(), Etcd::of(&cluster, 0).await);
         let _unread = send(cluster.node(0).native_port(), &native_gets(0..count)).await;
@@ -382,18 +389,28 @@ fn many_calls_for_large_values_on_disk_do_not_read_them_all_at_once() {
     assert_peak_below(&cluster, 400);
 }
 
-/// Lets `write` send 100 transactions with answers of 10 MB, which nobody reads.
+/// Lets `write` send 100 transactions with answers of 10 MB, which nobody reads. Those that the node refuses, because it
+/// cannot begin them within a second, are sent again.
 fn unread_answers_do_not_pile_up<T>(write: &impl AsyncFn(&Cluster) -> T) {
-    let cluster = start_nodes_with(1, &["--request-timeout-ms", "600000"]);
-    let revision = || cluster.node(0).http().status().map(|status| status.revision);
+    const WRITES: u64 = 100;
+    let cluster = start_patient(1, &[]);
+    let node = cluster.node(0);
+    let refusals = || node.metric("raftkv_writes_refused_total").expect("a counter") as u64;
     block_on(async {
         Etcd::of(&cluster, 0).await.fill(10, MB).await;
-        let before = revision().expect("a status");
-        let _unread = join_all((0..100).map(|_| write(&cluster))).await;
-        raftkv_harness::wait_for("all writes", raftkv_harness::Deadline::seconds(120), || {
-            let is_done = revision().is_ok_and(|revision| revision >= before + 100);
-            is_done.then_some(()).ok_or("some are missing")
-        });
+        let (revision_before, refusals_before) = (node.status().revision, refusals());
+        let (mut unread, mut applied) = (Vec::new(), 0);
+        while applied < WRITES {
+            unread.extend(join_all((applied..WRITES).map(|_| write(&cluster))).await);
+            applied = wait_for("all writes", Deadline::after(LONG_PATIENCE), || {
+                let applied = node.http().status()?.revision - revision_before;
+                match unread.len() as u64 - applied - (refusals() - refusals_before) {
+                    0 => Ok(applied),
+                    missing => Err(format!("{missing} are missing")),
+                }
+            });
+            println!("{applied} of {} writes were applied", unread.len());
+        }
     });
     assert_peak_below(&cluster, 600);
 }
@@ -444,20 +461,26 @@ fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
     unread_answers_do_not_pile_up(&async |cluster| send_call(cluster, "Txn", &txn).await.await);
 }
 
-/// Sends a request on many connections at once, and reads the answers. Returns the number of those with the status 200.
-/// A call of the gateway that is refused as too much work is repeated.
-fn all_at_once(port: u16, request: &[u8], clients: usize) -> usize {
+/// Sends a request on `calls.end()` connections at once, and reads the answers. Returns the number of those with the
+/// status 200.
+///
+/// The node refuses the calls that it cannot begin within a second, so their number depends on the machine. They are
+/// repeated until the node has admitted `calls.start()`.
+fn all_at_once(port: u16, request: &[u8], calls: RangeInclusive<usize>) -> usize {
+    let ((least, clients), admitted) = (calls.into_inner(), Cell::new(0));
     let call = async |_| loop {
         let mut stream = send(port, request).await;
         let mut status = [0; 12];
         let is_done = stream.read_exact(&mut status).await.is_ok() && status.ends_with(b"200");
-        if !(status.ends_with(b"429") && request.starts_with(b"POST /v3/")) {
+        if !status.ends_with(b"429") {
+            admitted.set(admitted.get() + 1);
             break tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.is_ok() && is_done;
+        } else if admitted.get() >= least {
+            break false;
         }
     };
     // The answers can have gigabytes, which take longer than `block_on` waits.
-    let calls =
-        async { tokio::time::timeout(Duration::from_secs(600), join_all((0..clients).map(call))).await };
+    let calls = async { tokio::time::timeout(2 * LONG_PATIENCE, join_all((0..clients).map(call))).await };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let results = runtime.expect("a runtime").block_on(calls).expect("all answers");
     let done = results.into_iter().filter(|is_done| *is_done).count();
@@ -467,7 +490,7 @@ fn all_at_once(port: u16, request: &[u8], clients: usize) -> usize {
 
 #[test]
 fn many_writes_with_large_answers_in_json_wait_for_room_or_lose_their_answers() {
-    let mut cluster = start_nodes_with(1, &["--request-timeout-ms", "600000"]);
+    let mut cluster = start_patient(1, &[]);
     block_on(async { Etcd::of(&cluster, 0).await.fill(10, MB).await });
     // The cap counts virtual memory, which is twice the resident one under this load.
     cluster.stop(0);
@@ -478,22 +501,22 @@ fn many_writes_with_large_answers_in_json_wait_for_room_or_lose_their_answers() 
         "POST /v3/kv/put",
         r#"{"key":"azAwMDAw","ignore_value":true,"prev_kv":true}"#,
     );
-    assert!(all_at_once(port, &of_gateway, 400) >= 90);
+    assert!(all_at_once(port, &of_gateway, 400..=400) >= 90);
     assert_peak_below(&cluster, 350);
     restart_capped(&mut cluster);
     let txn = r#"{"then":[{"get":{"prefix":"k"}},{"put":{"key":"done","value":""}}]}"#;
-    assert!(all_at_once(port, &http("POST /v1/txn", txn), 100) >= 6);
+    assert!(all_at_once(port, &http("POST /v1/txn", txn), 6..=100) >= 6);
     assert_peak_below(&cluster, 450);
 }
 
 #[test]
 fn large_answers_from_the_leader_do_not_pile_up_in_a_follower() {
-    let cluster = start_nodes_with(3, &["--request-timeout-ms", "600000"]);
+    let cluster = start_patient(3, &[]);
     block_on(async { Etcd::of(&cluster, 0).await.fill(18, MB).await });
-    let follower = (cluster.leader().expect("a leader") + 1) % 3;
+    let follower = (cluster.wait_for_leader(Deadline::after(PATIENCE)) + 1) % 3;
     let txn = r#"{"then":[{"get":{"prefix":"k"}},{"put":{"key":"done","value":""}}]}"#;
     let port = cluster.node(follower).http_port();
-    assert!(all_at_once(port, &http("POST /v1/txn", txn), 100) >= 3);
+    assert!(all_at_once(port, &http("POST /v1/txn", txn), 3..=100) >= 3);
     let peak = peak_mib_of(&cluster, follower);
     assert!(peak < 350, "{peak} MiB");
 }
@@ -519,7 +542,7 @@ fn many_native_connections_that_read_keep_no_buffers_or_pages_beyond_the_budget(
 
 #[test]
 fn control_characters_count_with_their_size_in_json() {
-    let cluster = capped(&["--request-timeout-ms", "600000"]);
+    let cluster = capped(&[]);
     block_on(async {
         for key in ["k1", "k2", "k3", "k4", "k5", "k6", "k7", "k8", "k9"] {
             Etcd::of(&cluster, 0).await.put(key, vec![0; MB]).await;
@@ -527,25 +550,23 @@ fn control_characters_count_with_their_size_in_json() {
     });
     let port = cluster.node(0).http_port();
     let txn = http("POST /v1/txn", r#"{"then":[{"get":{"prefix":"k"}}]}"#);
-    assert_eq!(all_at_once(port, &txn, 6), 6);
-    assert!(all_at_once(port, &http("GET /v1/kv?from=k1&to=k2", ""), 80) > 0);
+    assert_eq!(all_at_once(port, &txn, 6..=6), 6);
+    assert!(all_at_once(port, &http("GET /v1/kv?from=k1&to=k2", ""), 1..=80) > 0);
     assert_peak_below(&cluster, 400);
 }
 
 #[test]
 fn the_parsed_bodies_of_transactions_do_not_wait_for_their_answers() {
-    let cluster = capped(&["--request-timeout-ms", "600000", "--threads", "2"]);
+    let cluster = capped(&["--threads", "2"]);
     let gets = (0..50_000).map(|number| serde_json::json!({"get": {"key": format!("k{number}")}}));
     let txn = serde_json::json!({"then": Vec::from_iter(gets)}).to_string();
-    // All bodies arrive at once. The node refuses those that wait for a second, so their number depends on the machine.
-    assert!(all_at_once(cluster.node(0).http_port(), &http("POST /v1/txn", &txn), 24) > 0);
+    assert!(all_at_once(cluster.node(0).http_port(), &http("POST /v1/txn", &txn), 1..=24) > 0);
     assert_peak_below(&cluster, 400);
 }
 
 #[test]
 fn clients_that_stop_sending_lose_their_memory_to_others() {
-    // Otherwise the native requests that wait are refused first, and nobody needs the memory any more.
-    let cluster = capped(&["--request-timeout-ms", "600000"]);
+    let cluster = capped(&[]);
     let node = cluster.node(0);
     let of_http = http("POST /set", &" ".repeat(8 * MB));
     let of_native = native_write(&native::Command::Delete {
@@ -591,7 +612,7 @@ fn incomplete_messages_of_websockets_count_against_the_budget() {
 
 #[test]
 fn a_listing_of_keys_does_not_hold_their_values() {
-    let mut cluster = start_nodes_with(1, &["--overlay-mib", "8", "--cache-mib", "1"]);
+    let mut cluster = start_patient(1, &["--overlay-mib", "8", "--cache-mib", "1"]);
     block_on(async { Etcd::of(&cluster, 0).await.fill(400, 100_000).await });
     restart_capped(&mut cluster);
     let before = peak_mib(&cluster);

@@ -31,7 +31,7 @@ use raftkv_etcd::messages::{
     WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use raftkv_etcd::{Channel, Message, Status, Streaming};
-use raftkv_harness::{Cluster, eventually};
+use raftkv_harness::{Cluster, Deadline, PATIENCE, eventually};
 use tokio::net::TcpStream;
 
 /// Creates a message whose other fields have their default value.
@@ -97,9 +97,13 @@ impl Etcd {
         };
         let puts: Vec<RequestOp> = (0..keys).map(put).collect();
         for puts in puts.chunks(((1 << 20) / value_bytes).min(128)) {
-            self.call::<TxnResponse>("KV/Txn", message!(TxnRequest { success: puts }))
-                .await
-                .expect("puts");
+            let deadline = Deadline::after(PATIENCE);
+            let txn = message!(TxnRequest { success: puts });
+            // A node refuses writes while its flushes lag.
+            while let Err(status) = self.call::<TxnResponse>("KV/Txn", txn.clone()).await {
+                let is_overloaded = status.message == "etcdserver: too many requests";
+                assert!(is_overloaded && !deadline.has_passed(), "{status:?}");
+            }
         }
     }
 
