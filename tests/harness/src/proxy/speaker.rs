@@ -1,6 +1,6 @@
 //! Sender of a connection, determined from its first frame.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::{Mutex, PoisonError};
@@ -47,19 +47,42 @@ fn etcd_member(request: &str) -> Speaker {
 /// The local and the remote port of a socket. Connections to different proxies can share the first.
 type Ports = (u16, u16);
 
-/// The process that had a socket at that time. The kernel's list can omit a row while it changes, so a miss is repeated.
+/// Number of searches that must miss a socket, because the kernel's list can omit a row while it changes.
+const MISSES: usize = 3;
+
+/// The latest searches, each with the time at which it began.
 ///
-/// One search serves all connections that wait. A search for each would take the processors from the nodes, whose handshakes
-/// would then time out, and cause further connections.
-pub(super) fn owner_of(socket: Ports, mut at: Instant) -> Option<u32> {
-    static LAST: Mutex<Option<(Instant, BTreeMap<Ports, u32>)>> = Mutex::new(None);
-    (0..3).find_map(|_| {
-        let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
-        last.take_if(|(begun, _)| *begun < at);
-        let (_, owners) = last.get_or_insert_with(|| (Instant::now(), owners().unwrap_or_default()));
-        at = Instant::now();
-        owners.get(&socket).copied()
-    })
+/// They serve all connections that wait, also those that are closed already. Searches for each connection would take the
+/// processors from the nodes, whose handshakes would then time out, and leave further closed connections to search for.
+#[derive(Debug, Default)]
+struct Searches(VecDeque<(Instant, BTreeMap<Ports, u32>)>);
+
+impl Searches {
+    fn owner_of(
+        &mut self,
+        socket: Ports,
+        at: Instant,
+        mut search: impl FnMut() -> BTreeMap<Ports, u32>,
+    ) -> Option<u32> {
+        loop {
+            let since = || self.0.iter().filter(|(begun, _)| *begun >= at);
+            let owner = since().find_map(|(_, owners)| owners.get(&socket).copied());
+            if owner.is_some() || since().count() == MISSES {
+                return owner;
+            }
+            if self.0.len() == MISSES {
+                self.0.pop_front();
+            }
+            self.0.push_back((Instant::now(), search()));
+        }
+    }
+}
+
+/// The process that had a socket at that time.
+pub(super) fn owner_of(socket: Ports, at: Instant) -> Option<u32> {
+    static SEARCHES: Mutex<Searches> = Mutex::new(Searches(VecDeque::new()));
+    let mut searches = SEARCHES.lock().unwrap_or_else(PoisonError::into_inner);
+    searches.owner_of(socket, at, || owners().unwrap_or_default())
 }
 
 /// The process of each socket.
@@ -81,4 +104,25 @@ fn owners() -> Option<BTreeMap<Ports, u32>> {
         owners.extend(links.filter_map(|link| Some((*ports.get(&link)?, process))));
     }
     Some(owners)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn closed_connections_share_their_searches() {
+        let (mut searches, at, mut count) = (Searches::default(), Instant::now(), 0);
+        for port in 0..100 {
+            let search = || {
+                count += 1;
+                BTreeMap::from([((50, 1), 7)])
+            };
+            assert_eq!(
+                searches.owner_of((port, 1), at, search),
+                (port == 50).then_some(7)
+            );
+        }
+        assert_eq!(count, MISSES);
+    }
 }
