@@ -47,7 +47,9 @@ fn set_distance(cluster: &Cluster, one_way: Duration) {
 impl Sites {
     /// The first site has the voters.
     fn start() -> Sites {
-        let mut cluster = Cluster::prepare(6, Links::Proxied);
+        // A node that is scheduled late must cause no election, and must not count as lagging. The time limit for
+        // handshakes grows with this timeout too.
+        let mut cluster = Cluster::prepare_with(6, Links::Proxied, &["--election-timeout-ms=5s"]);
         cluster.start_all();
         cluster.wait_until_ready();
         ok(cluster
@@ -68,8 +70,18 @@ impl Sites {
             cluster
                 .node_mut(node)
                 .add_flags(&["--http", &http, "--tls-client-certificates", "optional"]);
+            // Otherwise each node asks all others about the certificate, until it has reached one of them.
+            cluster.node_mut(node).add_flags(&["--tls-node-names", "node"]);
         }
-        cluster.start_all();
+        // Nodes probe all silent members with new connections. If six start together on a busy machine, these
+        // handshakes take the time that those of their links need, and the members stay silent.
+        for nodes in [&[0, 1][..], &[2], &[3], &[4], &[5]] {
+            nodes.iter().for_each(|&node| cluster.node_mut(node).start());
+            nodes
+                .iter()
+                .for_each(|&node| cluster.node(node).wait_until_ready(deadline()));
+        }
+        // This also introduces the new processes to the proxies.
         cluster.wait_until_ready();
         set_distance(&cluster, ONE_WAY);
         Sites {
