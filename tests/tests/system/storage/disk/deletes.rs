@@ -268,6 +268,18 @@ fn expiries_wait_before_they_fill_a_volume_that_has_no_room_for_a_merge() {
     });
 }
 
+/// Puts keys that all expire at `end`. Returns whether the volume has become full.
+fn put_long_keys_until(cluster: &Cluster, end: Deadline) -> bool {
+    let put =
+        |key: &String| json!({"put": {"key": key, "value": "", "ttl_seconds": end.left().as_secs().max(1)}});
+    let mut was_full = false;
+    // Refused puts are repeated, because history gives way.
+    while !end.has_passed() {
+        was_full |= !for_each(cluster, &random_keys(300, 3000), put);
+    }
+    was_full
+}
+
 #[test]
 fn a_volume_that_is_full_of_long_keys_outlasts_their_expiry_and_a_crash() {
     let mut cluster = Cluster::prepare_with(1, Links::Direct, &[]);
@@ -276,15 +288,12 @@ fn a_volume_that_is_full_of_long_keys_outlasts_their_expiry_and_a_crash() {
     };
     cluster.start_all();
     cluster.wait_until_ready();
-    let end = Instant::now() + Duration::from_secs(20);
-    let put = |key: &String| {
-        let left = end.saturating_duration_since(Instant::now());
-        json!({"put": {"key": key, "value": "", "ttl_seconds": left.as_secs().max(1)}})
-    };
-    // Refused puts are repeated, because history gives way.
-    while Instant::now() < end {
-        for_each(&cluster, &random_keys(300, 3000), put);
-    }
+    // The keys of a slow machine need a longer life to fill the volume.
+    let is_filled_in = |seconds| put_long_keys_until(&cluster, Deadline::seconds(seconds));
+    assert!(
+        [20, 60, 180].into_iter().any(is_filled_in),
+        "the volume is not full"
+    );
     cluster.kill9_all();
     cluster.start_all();
     cluster.wait_until_ready();
