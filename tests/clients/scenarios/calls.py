@@ -1,9 +1,10 @@
 """Keys, listings, transactions and the past."""
 
 import asyncio
+import time
 
 from cluster import until
-from proxy import mock
+from proxy import Proxy, mock
 from remote import fails
 from trial import OVER_HTTP, Scenario, Trial
 
@@ -108,14 +109,24 @@ async def a_burst_of_calls_shares_64_connections(t: Trial) -> None:
     assert len(t.proxy.connections) - (t.proxy.count("GET /v1/kv") - 80) <= 64
 
 
-@Scenario(("asyncio", "typescript"), tries=5, is_alone=True)
+@Scenario(("asyncio", "typescript"), is_alone=True)
 async def a_write_that_has_waited_too_long_is_not_sent(t: Trial) -> None:
-    client = await t.connect(endpoints=t.proxy.urls[:1], timeout=3)
-    t.proxy.stall()
-    # The driver begins the calls in this order. A write that began much later would still have time for an attempt.
-    calls = [*(client.get(key=t.key("a")) for _ in range(64)), client.set(key=t.key("a"), value="")]
-    await asyncio.gather(*(fails(call, "Unavailable") for call in calls))
-    assert t.proxy.count("POST ") == 0
+    # No attempt begins in the last second of a call. The reads keep all 64 places until the write is in that second, if
+    # it begins within a second of them and each of them makes its second attempt. Otherwise it may rightly be sent.
+    while True:
+        await (proxy := Proxy(t.cluster.addresses)).start()
+        proxy.blocks = lambda _: True
+        client, begun = await t.connect(endpoints=proxy.urls[:1], timeout=8), time.monotonic()
+        reads = [client.get(key=t.key("a")) for _ in range(64)]
+        write = client.set(key=t.key("a"), value="")
+        # The driver begins its commands in their order, so this answer shows that the write has begun.
+        await t.connect()
+        is_together = time.monotonic() - begun < 0.9
+        await asyncio.gather(*(fails(read, "Unavailable") for read in reads))
+        failure = await fails(write, "Unavailable", "OutcomeUnknown")
+        if (failure.kind, proxy.count("POST ")) == ("Unavailable", 0):
+            return
+        assert not is_together or proxy.count("GET ") < 2 * len(reads), failure
 
 
 @Scenario(OVER_HTTP)
