@@ -264,11 +264,13 @@ async fn extracts_equal_the_model_after_kills_lost_answers_gaps_and_second_write
                 Target::Time(time_us) => (from.time_us..=to.time_us).contains(&time_us),
                 Target::Newest | Target::Pass(_) => true,
             });
-            // The revision of a full backup can exist before the time in its trailer, and the time at the end of an
-            // interval is rounded down to a millisecond.
+            // A full backup has the time of a later segment, so its revision and the next ones can exist before that time.
+            // The time at the end of an interval is rounded down to a millisecond.
             let is_at_an_edge = |(from, to): &(Point, Point)| match target {
                 Target::Time(time_us) => {
-                    world.model.borrow().revision_at(time_us) == from.revision
+                    let revision = world.model.borrow().revision_at(time_us);
+                    revision == from.revision
+                        || revision > from.revision && time_us < from.time_us
                         || time_us / 1000 == to.time_us / 1000
                 }
                 _ => false,
