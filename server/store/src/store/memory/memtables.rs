@@ -65,6 +65,7 @@ impl ImmutableMemtable {
 /// # Invariants
 /// * Numbers ascend without gaps from the front of `immutable` to `active`; `dropped` is the number before
 ///   them.
+/// * `immutable_bytes` and `immutable_bulk_bytes` are sums over `immutable`. Each batch asks for them many times.
 /// * `flushed >= dropped`: a memtable is dropped only after its flush.
 #[derive(Debug)]
 pub(in crate::store) struct Memtables {
@@ -72,6 +73,8 @@ pub(in crate::store) struct Memtables {
     active: Memtable,
     /// Immutable memtables, oldest first.
     immutable: VecDeque<Arc<ImmutableMemtable>>,
+    immutable_bytes: u64,
+    immutable_bulk_bytes: u64,
     /// The last memtable flushed to the LSM store.
     flushed: Option<MemtableNumber>,
     /// The last memtable dropped from memory.
@@ -87,6 +90,8 @@ impl Memtables {
             active: Memtable::with_capacity(first, 0, hasher.clone()),
             hasher,
             immutable: VecDeque::new(),
+            immutable_bytes: 0,
+            immutable_bulk_bytes: 0,
             flushed,
             dropped: flushed,
         }
@@ -164,6 +169,8 @@ impl Memtables {
             flush_metadata,
             tables,
         });
+        self.immutable_bytes += immutable.size_bytes();
+        self.immutable_bulk_bytes += immutable.memtable.bulk_bytes();
         self.immutable.push_back(immutable.clone());
         immutable
     }
@@ -191,6 +198,8 @@ impl Memtables {
                 break;
             }
             self.dropped = Some(oldest.number());
+            self.immutable_bytes -= oldest.size_bytes();
+            self.immutable_bulk_bytes -= oldest.memtable.bulk_bytes();
             released.extend(self.immutable.pop_front());
         }
         released
@@ -205,18 +214,12 @@ impl Memtables {
 
     /// Approximate memory use of all memtables, in bytes.
     pub(in crate::store) fn size_bytes(&self) -> u64 {
-        let immutable: u64 = self
-            .immutable
-            .iter()
-            .map(|immutable| immutable.size_bytes())
-            .sum();
-        immutable + self.active.size_bytes()
+        self.immutable_bytes + self.active.size_bytes()
     }
 
     /// Part of the memory that is the bulk of large values, in bytes.
     pub(in crate::store) fn bulk_bytes(&self) -> u64 {
-        let immutable = self.immutable.iter().map(|immutable| &immutable.memtable);
-        immutable.chain([&self.active]).map(Memtable::bulk_bytes).sum()
+        self.immutable_bulk_bytes + self.active.bulk_bytes()
     }
 
     /// Part of the memory that belongs to leases, sessions and idempotency keys, in bytes.
