@@ -15,8 +15,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-/// Number of requests that run in the task of their connection. It bounds the time of one turn of that task.
-const OWN_REQUESTS: usize = 100;
+/// Number of requests that run in the task of their connection. It bounds the time of one turn of that task. The
+/// answers of many requests also leave in fewer writes if those are tasks.
+const OWN_REQUESTS: usize = 32;
 
 /// Number of polls in one turn: requests arrive or are answered, their frames are written, and the socket is flushed.
 const POLLS_OF_A_TURN: usize = 3;
