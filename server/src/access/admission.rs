@@ -342,7 +342,7 @@ fn decoded_inner(command: &[u8]) -> Result<Command<'_>, Failure> {
     decode_inner(command).map_err(bad_request)
 }
 
-fn bad_request(error: impl ToString) -> Failure {
+fn bad_request(error: impl std::fmt::Display) -> Failure {
     Failure::new(ErrorCode::BadRequest, error.to_string())
 }
 
