@@ -10,7 +10,7 @@ use serde::Serialize;
 pub struct StatusDocument {
     /// The name of this node.
     id: String,
-    /// The role of this node.
+    // With a doc comment here, utoipa would describe the field as both a string and an object.
     #[cfg_attr(feature = "openapi", schema(inline))]
     role: Role,
     /// The name of the leader, if it is known.
@@ -110,7 +110,7 @@ pub fn lag_seconds(lag_ms: u64) -> f64 {
     lag_ms.div_ceil(100) as f64 / 10.0
 }
 
-/// The role of a node.
+/// The role of this node.
 #[derive(Clone, Copy, Debug, Serialize)]
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]

@@ -293,6 +293,18 @@ mod tests {
         }
     }
 
+    /// utoipa adds the comment of an inlined field as a second schema of the type `object`, which no string can match.
+    #[test]
+    fn no_value_must_match_several_schemas() {
+        assert!(!super::description().contains("\"allOf\""));
+        let role = &description()["components"]["schemas"]["Status"]["properties"]["role"];
+        assert_eq!(role["type"], "string");
+        assert_eq!(
+            role["enum"],
+            serde_json::json!(["leader", "follower", "candidate", "learner"])
+        );
+    }
+
     #[test]
     fn each_reference_leads_somewhere_and_each_schema_is_used() {
         let description = description();
