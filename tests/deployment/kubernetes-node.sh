@@ -27,6 +27,8 @@ enter_namespaces() {
     fi
     trap - EXIT
     unset {http,https,all}_proxy {HTTP,HTTPS,ALL}_PROXY "${!AWS_@}" "${!HELM_@}"
+    # The list of licences in an image needs Rust and the sources of the crates, which are in the real home directory.
+    export CARGO_HOME=${CARGO_HOME:-$HOME/.cargo} RUSTUP_HOME=${RUSTUP_HOME:-$HOME/.rustup}
     export HOME=$work KUBECONFIG=$work/kubeconfig
 }
 
