@@ -32,18 +32,21 @@ impl Formed {
             request,
             read: options,
         } = asked;
+        let is_change = matches!(
+            request,
+            Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
+        );
+        // The answer to a change waits until this node has applied it, which a full or stalled one would not do.
+        if is_change
+            && !self.gate.admits_clients()
+            && ticket.hop == Hop::First
+            && let Some(end) = self.closed_because()
+        {
+            out.answer(ticket, self.core.refusal(end.code, &end.message));
+            return;
+        }
         match request {
-            // The answer to a change waits until this node has applied it, which a full or stalled one would not do.
-            Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
-                if !self.gate.admits_clients()
-                    && ticket.hop == Hop::First
-                    && let Some(end) = self.closed_because() =>
-            {
-                out.answer(ticket, self.core.refusal(end.code, &end.message));
-            }
-            Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion
-                if self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING =>
-            {
+            _ if is_change && self.peers.pending_changes() + self.forwards.changes() >= MAX_PENDING => {
                 let message = "too many membership changes are pending; nothing was changed, retry later";
                 out.answer(ticket, self.core.refusal(ErrorCode::Overloaded, message));
             }
