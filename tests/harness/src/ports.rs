@@ -5,9 +5,12 @@
 //! system selects. A file lock holds each block until its owner drops it.
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::io;
+use std::net::Ipv4Addr;
 use std::ops::Range;
 use std::path::PathBuf;
+
+use tokio::net::TcpSocket;
 
 use super::HarnessError;
 
@@ -95,11 +98,24 @@ fn locks() -> Result<PathBuf, HarnessError> {
 
 /// Returns whether a server can listen on this port of 127.0.0.1 now.
 fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok()
+    probe(port).is_ok()
+}
+
+/// Binds a socket to the port, which fails if another one listens there.
+///
+/// The socket must not listen itself. If another test spawns a process at this moment, the child has a copy of the socket
+/// until its `exec`. On a busy machine that can take longer than the start of our server, which would find its port taken.
+fn probe(port: u16) -> io::Result<TcpSocket> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv4Addr::LOCALHOST, port).into())?;
+    Ok(socket)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
     use super::*;
 
     #[test]
@@ -111,5 +127,13 @@ mod tests {
             firsts.windows(2).all(|pair| pair[0] + BLOCK <= pair[1]),
             "{firsts:?}"
         );
+    }
+
+    #[test]
+    fn a_probe_that_is_still_open_keeps_no_server_from_its_port() {
+        let block = PortBlock::take().expect("a free block");
+        let _inherited = probe(block.port(0)).expect("a free port");
+        let _server = TcpListener::bind(("127.0.0.1", block.port(0))).expect("a server can listen");
+        assert!(!is_free(block.port(0)));
     }
 }
