@@ -304,12 +304,14 @@ impl Cluster {
     /// Waits until every node is ready.
     ///
     /// # Panics
-    /// Panics if a node is not ready in time.
+    /// Panics if a node ends, or is not ready in time.
     #[track_caller]
     pub fn wait_until_ready(&self) {
         let deadline = Deadline::seconds(SETTLE_SECONDS);
         for node in &self.nodes {
-            node.wait_until_ready(deadline);
+            // A new cluster needs all its nodes, so the cause can be the end of another one.
+            let check_all = |_: &String| self.nodes.iter().for_each(Node::assert_running);
+            wait_for("a ready node", deadline, || node.ready().inspect_err(check_all));
         }
         self.introduce_to_network();
     }

@@ -356,14 +356,12 @@ impl Node {
     #[track_caller]
     pub fn wait_until_ready(&self, deadline: Deadline) {
         wait_for("a ready node", deadline, || {
-            let ready = self.ready();
-            assert!(
-                ready.is_ok() || self.is_running(),
-                "{} ended; its output is below",
-                self.name()
-            );
-            ready
+            self.ready().inspect_err(|_| self.assert_running())
         });
+    }
+
+    pub(crate) fn assert_running(&self) {
+        assert!(self.is_running(), "{} ended; its output is below", self.name());
     }
 
     fn signal(&self, signal: Signal) {

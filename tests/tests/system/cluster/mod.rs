@@ -3,6 +3,7 @@
 mod floods;
 mod serving;
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
 use raftkv_harness::{
@@ -84,6 +85,16 @@ fn three_nodes_elect_a_leader_within_two_seconds_of_the_last_start() {
         "a leader {:?} after the last start (promised: 2 s on a machine that is not overloaded)",
         last.elapsed()
     );
+}
+
+#[test]
+fn the_wait_for_a_cluster_names_the_node_that_has_ended() {
+    let mut cluster = Cluster::prepare(3, Links::Direct);
+    cluster.node_mut(2).add_flags(&["--no-such-flag"]);
+    cluster.start_all();
+    let failure = catch_unwind(AssertUnwindSafe(|| cluster.wait_until_ready())).expect_err("no cluster");
+    let message = failure.downcast_ref::<String>().expect("a message");
+    assert!(message.starts_with("n3 ended"), "{message}");
 }
 
 #[test]
