@@ -73,22 +73,7 @@ struct Disks<'a> {
 }
 
 pub(super) fn story(site: &mut Site, rng: &mut Rng) {
-    site.set_links(false, site.delay_us / 10);
-    let mut disks = Disks {
-        volumes: vec![Volume::default(); site.hosts.len()],
-        site,
-        rng,
-        measured_at: 0,
-        measurements: 0,
-        keys: BTreeMap::new(),
-        next_key: 0,
-        acknowledged: VecDeque::new(),
-        history: Vec::new(),
-        revision: Revision(1),
-        oldest_kept: Revision(1),
-        lease: None,
-        renewals: Vec::new(),
-    };
+    let mut disks = Disks::new(site, rng);
     disks.found();
     for _ in 0..12 {
         disks.make_a_move();
@@ -99,11 +84,45 @@ pub(super) fn story(site: &mut Site, rng: &mut Rng) {
     }
 }
 
+/// A follower has too little space to catch up, for longer than a watch may be silent. Random moves rarely keep a node behind
+/// for that long.
+pub(super) fn full_follower(site: &mut Site, rng: &mut Rng) {
+    let mut disks = Disks::new(site, rng);
+    disks.found();
+    let leader = disks.site.leader().map_or(0, |(leader, _)| leader);
+    disks.leave_free((leader + 1) % disks.volumes.len(), 10);
+    // After a few puts, it would catch up by a snapshot in time.
+    for key in 0..20 {
+        disks.write(format!("key{key}"), true);
+    }
+    disks.run_for(2 * DELIVERS_WITHIN_US);
+    disks.return_all_space();
+}
+
 fn request(command: &Command<'_>) -> Request {
     Request::Write(CheckedCommand::new(command, &Limits::default()).expect("it is small"))
 }
 
-impl Disks<'_> {
+impl<'a> Disks<'a> {
+    fn new(site: &'a mut Site, rng: &'a mut Rng) -> Disks<'a> {
+        site.set_links(false, site.delay_us / 10);
+        Disks {
+            volumes: vec![Volume::default(); site.hosts.len()],
+            site,
+            rng,
+            measured_at: 0,
+            measurements: 0,
+            keys: BTreeMap::new(),
+            next_key: 0,
+            acknowledged: VecDeque::new(),
+            history: Vec::new(),
+            revision: Revision(1),
+            oldest_kept: Revision(1),
+            lease: None,
+            renewals: Vec::new(),
+        }
+    }
+
     fn is_sound(&self) -> bool {
         self.site.checks.violation.is_none()
     }
@@ -162,7 +181,12 @@ impl Disks<'_> {
 
     /// The other program leaves a little less than the reserve, less than half of it, or less than the floor.
     fn take_space(&mut self, slot: usize) {
-        let left_bytes = RESERVE_BYTES / 100 * [90, 70, 40, 25, 10][self.rng.usize(..5)];
+        let percent_of_reserve = [90, 70, 40, 25, 10][self.rng.usize(..5)];
+        self.leave_free(slot, percent_of_reserve);
+    }
+
+    fn leave_free(&mut self, slot: usize, percent_of_reserve: u64) {
+        let left_bytes = RESERVE_BYTES / 100 * percent_of_reserve;
         let volume = &mut self.volumes[slot];
         volume.taken_bytes = (volume.taken_bytes + volume.free_bytes).saturating_sub(left_bytes);
         self.site

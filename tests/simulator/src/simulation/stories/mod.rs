@@ -43,6 +43,7 @@ pub(super) enum Story {
     FormerMachines,
     Neighbours,
     Disks,
+    FullFollower,
     Renewals,
     Script(FixedMoves),
 }
@@ -73,7 +74,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
     let few = [1, 3, 3, 3, 5][rng.usize(..5)];
     let (flags, size) = match story {
         Story::Losses => (flags, size),
-        Story::Directories => (Flags::Manual(3), 3),
+        Story::Directories | Story::FullFollower => (Flags::Manual(3), 3),
         Story::FormerMachines => (Flags::Manual(few.max(3)), few.max(3)),
         Story::Neighbours => (Flags::Manual(1), neighbours::MACHINES),
         Story::Disks | Story::Renewals => (Flags::Manual(few), few),
@@ -86,6 +87,7 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
         Story::FormerMachines => former_machines::story(&mut site, &mut rng),
         Story::Neighbours => neighbours::story(&mut site, &mut rng),
         Story::Disks => disks::story(&mut site, &mut rng),
+        Story::FullFollower => disks::full_follower(&mut site, &mut rng),
         Story::Renewals => renewals::story(&mut site, &mut rng),
         Story::Script(script) => script.play(&mut site, &mut rng),
     });
