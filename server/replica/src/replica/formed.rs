@@ -481,8 +481,13 @@ impl Formed {
                 if matches!(envelope.message, raft::Message::AppendAccepted { .. }) {
                     self.core.clock.member_updated(now);
                 }
+                // A leader that has resigned still answers requests in its term, but its log time has stopped (R74).
+                let sender_leads = matches!(
+                    envelope.message,
+                    raft::Message::Append { .. } | raft::Message::Heartbeat { .. }
+                ) || mutant("resigned_leader_advances_log_time");
                 self.core.raft.step(now, envelope);
-                if (self.core.raft.leader(), self.core.raft.term()) == (Some(from), term) {
+                if sender_leads && (self.core.raft.leader(), self.core.raft.term()) == (Some(from), term) {
                     let timeout = self.core.config.raft.election_timeout;
                     self.core.clock.leader_heard(term, now, timeout);
                 }

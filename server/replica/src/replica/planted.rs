@@ -176,6 +176,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a leader fills the last of its disk, and leases end that nobody could renew (R104)",
     ),
     (
+        "resigned_leader_advances_log_time",
+        "a full follower takes the refusals of its former leader for heartbeats, and ends all leases when it is elected (R74)",
+    ),
+    (
         "low_disk_flushes_after_each_batch",
         "a low node flushes after each batch of entries, which frees nothing (R104)",
     ),

@@ -222,3 +222,26 @@ fn r104_leases_pause_while_all_nodes_are_at_the_floor() {
     assert_eq!(code(&cluster.call(0, put("k", "v"))), None);
     assert!(lease(&mut cluster, 0, id).is_some_and(|lease| lease.remaining_ms > 5_000));
 }
+
+/// A follower at the floor never campaigns, so it keeps asking its former leader for a read index, and gets refusals.
+#[test]
+fn r74_leases_pause_although_a_leader_that_has_resigned_still_answers() {
+    let mut cluster = filled(1, |_| {});
+    let (first, [second, last]) = roles(&cluster);
+    let (id, ttl_ms) = (None, 8_000);
+    let id = granted(&cluster.call(first, write_request(&Command::GrantLease { id, ttl_ms })));
+    cluster.measure(first, 0);
+    cluster.measure(second, 0);
+    cluster.run_for(SECOND);
+    let role = cluster.node(last).raft().unwrap().role();
+    assert_eq!(role, raftkv_raft::RoleName::Leader);
+    cluster.measure(last, 0);
+    cluster.run_for(20 * SECOND);
+    // The node that has resigned stays full, so one of its followers succeeds it.
+    cluster.measure(first, PLENTY);
+    cluster.measure(second, PLENTY);
+    cluster.run_until("one of them leads", |cluster| cluster.leader().is_some());
+    assert_eq!(code(&cluster.call(first, put("k", "v"))), None);
+    let remaining_ms = lease(&mut cluster, first, id).map(|lease| lease.remaining_ms);
+    assert!(remaining_ms > Some(5_000), "{remaining_ms:?}");
+}

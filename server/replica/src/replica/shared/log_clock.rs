@@ -176,7 +176,7 @@ impl LogClock {
         self.led_us = 0;
     }
 
-    /// Notes a message of the leader of `term`. Its clock has run since its previous message, unless that is more
+    /// Notes an append or a heartbeat of the leader of `term`. Its clock has run since the previous one, unless that is more
     /// than an election time-out ago: a message after such a silence may have outlived its sender's leadership.
     pub(crate) fn leader_heard(&mut self, term: Term, now: Time, election_timeout: Duration) {
         if let Some((previous_term, previous)) = self.heard.replace((term, now))
