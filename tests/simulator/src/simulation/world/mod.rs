@@ -354,7 +354,7 @@ pub(crate) struct World {
     was_space_low: bool,
     /// Whether any flush has found the disk full.
     was_disk_full: bool,
-    /// The machines that have had less than half of their reserve, below which a node can be full.
+    /// The machines whose nodes can have been full: they have had less than half of their reserve, or no room for a snapshot.
     have_been_full: Vec<usize>,
     arrivals: Vec<Arrival>,
     outputs_buffer: Vec<Output>,

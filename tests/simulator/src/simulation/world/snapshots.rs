@@ -206,7 +206,11 @@ impl World {
         let Input::PartTaken { taken, .. } = &input else {
             return self.handle(id, input);
         };
-        process.snapshots.lacks_room |= matches!(taken, PartTaken::Broken(NO_ROOM));
+        if matches!(taken, PartTaken::Broken(NO_ROOM)) {
+            process.snapshots.lacks_room = true;
+            self.was_space_low = true;
+            self.have_been_full.push(id.slot);
+        }
         if let PartTaken::Whole(state) = taken
             && let Some(received) = process.snapshots.received.get(state.store)
         {
