@@ -13,7 +13,7 @@ use super::steps::{
     overwrite, put, roles, value, why_not_ready, with_stopped_follower, write_many, write_request,
 };
 use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::LogEvent;
+use raftkv_core::replica::{Hop, LogEvent};
 
 #[test]
 fn a_delete_of_more_than_the_free_space_stays_in_history_unless_the_disk_is_nearly_full() {
@@ -288,6 +288,39 @@ fn r104_a_put_that_was_accepted_before_the_reports_blocks_no_delete() {
     assert!(cluster.answer(accepted).is_none());
     assert!(cluster.call(leader, delete("large0")).outcome.is_ok());
     assert!(cluster.wait(accepted).outcome.is_ok());
+}
+
+/// The leader accepts three large puts at once, and repeats them in one append. For 10 s, `followers` of its two followers keep
+/// measuring `free_bytes`. Returns the number of entries that the first of them then lacks.
+fn lag_after_a_burst(followers: usize, free_bytes: u64) -> u64 {
+    let mut cluster = filled(1, |config| {
+        (config.retention.log_tail_bytes, config.retention.log_tail_entries) = (1 << 30, 1 << 30);
+    });
+    let (leader, others) = roles(&cluster);
+    for key in ["a", "b", "c"] {
+        cluster.enqueue(leader, put(key, &value(b'y')), Hop::First, Duration::from_secs(1));
+    }
+    cluster.settle(leader);
+    for _ in 0..100 {
+        for follower in &others[..followers] {
+            cluster.measure(*follower, free_bytes);
+        }
+        cluster.run_for(Duration::from_millis(100));
+    }
+    assert_eq!(installs(&cluster, others[0]), 0);
+    let last = |machine| cluster.node(machine).raft().unwrap().last().index.get();
+    last(leader) - last(others[0])
+}
+
+/// Each put counts as 40,000 bytes, and must leave half of the reserve. The node is not even low.
+#[test]
+fn r104_a_follower_stores_the_part_of_an_append_that_fits() {
+    assert_eq!(lag_after_a_burst(1, RESERVE / 2 + 45_000), 0);
+}
+
+#[test]
+fn r104_a_follower_that_the_quorum_needs_stores_the_part_of_an_append_that_fits() {
+    assert_eq!(lag_after_a_burst(2, RESERVE / 8 + 45_000), 0);
 }
 
 #[test]

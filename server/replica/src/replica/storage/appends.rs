@@ -1,7 +1,7 @@
 //! Keeps the leader's entries from filling this node's disk (R104).
 //!
-//! Below half of the reserve, an append is cut before its first put, and the following appends are dropped for a
-//! while. To the leader that is a loss of messages, so it can be of any release. Heartbeats and votes continue.
+//! An append is cut before the first put that would leave less than half of the reserve, and the following appends are dropped
+//! for a while. To the leader that is a loss of messages, so it can be of any release. Heartbeats and votes continue.
 //!
 //! If the put is still uncommitted when it comes again, the cluster needs this node, and deletes wait behind the put.
 //! Then the node stores it, down to an eighth of the reserve.
@@ -48,6 +48,20 @@ fn takes_space(core: &Core, entry: &Entry) -> bool {
     !core.mode().applies || (entry.kind == EntryKind::Command && grows())
 }
 
+/// The first new entry that would leave less than the fraction `1 / kept` of the reserve free, together with those before it.
+/// The leader repeats a cut append with as many entries as it can, so a node that took all or nothing might never continue.
+fn first_without_room(core: &Core, entries: &[Entry], kept: u64) -> Option<Index> {
+    let is_at_floor = core.space.is_at_floor() && !mutant("entries_stored_at_the_floor");
+    let (last, mut bytes) = (core.raft.last().index, 0);
+    let lacks_room = |entry: &&Entry| {
+        bytes += entry.size_bytes() as u64;
+        let fits = core.space.can_append(bytes, kept) || mutant("full_follower_keeps_appending");
+        is_at_floor || (!fits && takes_space(core, entry))
+    };
+    let mut new = entries.iter().filter(|entry| entry.id.index > last);
+    new.find(lacks_room).map(|entry| entry.id.index)
+}
+
 impl Appends {
     /// Removes the entries without room from a consensus message. Returns `false` if it is to be dropped.
     pub(crate) fn limit(&mut self, core: &mut Core, now: Time, envelope: &mut Envelope) -> bool {
@@ -69,25 +83,23 @@ impl Appends {
         if term < core.raft.term() || prev.index > last {
             return true;
         }
-        let new = || entries.iter().filter(|entry| entry.id.index > last);
-        let bytes: u64 = new().map(|entry| entry.size_bytes() as u64).sum();
-        let fits = core.space.can_append(bytes, KEPT) || mutant("full_follower_keeps_appending");
-        let is_at_floor = core.space.is_at_floor() && !mutant("entries_stored_at_the_floor");
-        let is_held_back = |entry: &&Entry| is_at_floor || (!fits && takes_space(core, entry));
-        if let Some(index) = new().find(is_held_back).map(|entry| entry.id.index) {
-            let is_uncommitted = *commit < index;
-            if is_uncommitted && cut.is_some_and(|cut| cut.index == index) {
+        let mut held_back = first_without_room(core, entries, KEPT);
+        if let Some(index) = held_back.filter(|index| *commit < *index) {
+            if cut.is_some_and(|cut| cut.index == index) {
                 self.needed_until = now.after(PAUSE);
             }
-            let is_needed = is_uncommitted && now < self.needed_until;
-            if is_at_floor || !is_needed || !core.space.can_append(bytes, KEPT_IF_NEEDED) {
-                mark("append cut for lack of space");
-                entries.retain(|entry| entry.id.index < index);
-                self.cut = Some(Cut { index, term, at: now });
-                return true;
+            if now < self.needed_until {
+                held_back = first_without_room(core, entries, KEPT_IF_NEEDED);
             }
         }
-        core.space.note_appended(bytes);
+        if let Some(index) = held_back {
+            mark("append cut for lack of space");
+            entries.retain(|entry| entry.id.index < index);
+            self.cut = Some(Cut { index, term, at: now });
+        }
+        let new = entries.iter().filter(|entry| entry.id.index > last);
+        core.space
+            .note_appended(new.map(|entry| entry.size_bytes() as u64).sum());
         true
     }
 
