@@ -6,14 +6,14 @@
 //! | I53 | No entry trims history within its budget while a majority is normal. |
 //! | I54 | A watch delivers or ends. |
 //! | I55 | Time alone adds no files, and causes no flushes beyond those for age. |
-//! | I56 | No write and no lease is lost. Deletes empty a cluster of its own data, and all is normal soon after the space returns. |
+//! | I56 | No write is lost, and no lease, unless a leader has stayed beside a full majority. Deletes empty a cluster of its own data, and all is normal soon after the space returns. |
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use fastrand::Rng;
 use raftkv_core::internal::{Gate, Output};
-use raftkv_core::replica::{Hop, Token};
+use raftkv_core::replica::{Hop, LogEvent, Token};
 use raftkv_protocol::{
     Answer, CheckedCommand, Command, Condition, Consistency, ErrorCode, LeaseId, Limits, Request, Response,
     Revision,
@@ -29,6 +29,7 @@ const VOLUME_BYTES: u64 = 2 << 20;
 const RESERVE_BYTES: u64 = VOLUME_BYTES / 8;
 const MEMTABLES_BYTES: u64 = 48 << 10;
 const MOST_VALUE_BYTES: usize = 12_000;
+const SNAPSHOT_PART_BYTES: usize = 8 << 10;
 
 /// Interval between two measurements, as in the server. The lease is renewed at every third.
 const MEASURE_EVERY_US: Micros = SECOND / 10;
@@ -70,6 +71,8 @@ struct Disks<'a> {
     oldest_kept: Revision,
     lease: Option<LeaseId>,
     renewals: Vec<Token>,
+    /// The time since the last successful renewal for which there was a leader, and a majority was full.
+    led_in_vain_us: Micros,
 }
 
 pub(super) fn story(site: &mut Site, rng: &mut Rng) {
@@ -120,6 +123,7 @@ impl<'a> Disks<'a> {
             oldest_kept: Revision(1),
             lease: None,
             renewals: Vec::new(),
+            led_in_vain_us: 0,
         }
     }
 
@@ -128,6 +132,7 @@ impl<'a> Disks<'a> {
     }
 
     fn found(&mut self) {
+        self.site.cluster.snapshot_part_bytes = Some(SNAPSHOT_PART_BYTES);
         for slot in 0..self.volumes.len() {
             let mut config = self.site.config(slot);
             config.store.memtables_bytes = MEMTABLES_BYTES;
@@ -197,10 +202,18 @@ impl<'a> Disks<'a> {
         // The work of earlier moves ends.
         self.run_for(2 * SECOND);
         let (seconds, before) = (self.rng.u64(3..10), self.files_and_flushes());
+        let earlier_events = self.site.cluster.log_events.len();
         self.run_for(seconds * SECOND);
         for (slot, (before, after)) in before.into_iter().zip(self.files_and_flushes()).enumerate() {
-            // A node that has caught up meanwhile has done so with new files.
-            if let Some((before, after)) = before.zip(after).filter(|(before, after)| before.0 == after.0) {
+            // A node that has caught up meanwhile has done so with new files. A snapshot also changes the numbers of its
+            // memtables, even if it brings only renewals.
+            let has_installed = self.site.cluster.log_events[earlier_events..]
+                .iter()
+                .any(|(node, event)| *node == slot && matches!(event, LogEvent::SnapshotInstalled { .. }));
+            if let Some((before, after)) = before.zip(after)
+                && before.0 == after.0
+                && !has_installed
+            {
                 let (files, flushes) = (after.1.saturating_sub(before.1), after.2.saturating_sub(before.2));
                 if files > 2 || flushes > seconds * SECOND / FREEZE_AGE_US + 3 {
                     let what = format!(
@@ -386,14 +399,23 @@ impl<'a> Disks<'a> {
         }
     }
 
+    /// Log time runs under every leader (R74), also under one whose renewals fail because a majority is full. The lease
+    /// may end only if that has used up more than half of its time to live; the elections around it take the rest.
     fn renew(&mut self) {
+        let nodes = (0..self.volumes.len()).filter_map(|slot| self.site.node(slot));
+        let full = nodes.filter(|node| node.gate() == Gate::Full).count();
+        if 2 * full > self.volumes.len() && self.site.leader().is_some() {
+            self.led_in_vain_us += MEASURE_EVERY_US;
+        }
         for token in std::mem::take(&mut self.renewals) {
             match self.site.cluster.answers.remove(&token).map(|it| it.outcome) {
-                Some(Ok(Answer::LeasesRenewed(times))) if times[0].is_none() => {
+                Some(Ok(Answer::LeasesRenewed(times))) if times[0].is_some() => self.led_in_vain_us = 0,
+                Some(Ok(_)) if self.led_in_vain_us > LEASE_MS * 1_000 / 2 => self.lease = None,
+                Some(Ok(_)) => {
                     let what = "the lease has ended, although its client has never stopped renewing it";
                     self.site.violate("I56", None, what.to_owned());
                 }
-                Some(_) => {}
+                Some(Err(_)) => {}
                 None => self.renewals.push(token),
             }
         }

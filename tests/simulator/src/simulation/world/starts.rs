@@ -172,8 +172,8 @@ impl World {
         };
         prepare(&mut start);
         // A snapshot has several parts, but arrives within the time that a healed cluster has to come to rest.
-        let part_bytes = match self.script {
-            Some(_) => SCRIPTED_PART_BYTES,
+        let part_bytes = match &self.script {
+            Some(script) => script.snapshot_part_bytes.unwrap_or(SCRIPTED_PART_BYTES),
             None => plan.disk.segment_size_bytes as usize * 4,
         };
         match Replica::new(start) {

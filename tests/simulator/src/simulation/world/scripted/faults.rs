@@ -175,9 +175,10 @@ impl Cluster {
         // The tables are not among the files of the simulated disk.
         let used_bytes = files.sum::<u64>() + self.stored_bytes(machine);
         let free_bytes = volume_bytes.saturating_sub(taken_bytes + used_bytes);
-        // The simulator does not run the log's wait for space, so a new file of the log must always fit.
+        // The simulator does not run the log's wait for space, so a new file of the log must always fit, also after the small
+        // files of a snapshot.
         let segment_bytes = self.world.scenario.plan.disk.segment_size_bytes;
-        disk.limit_free_bytes(Some(free_bytes + 2 * segment_bytes));
+        disk.limit_free_bytes(Some(free_bytes + 4 * segment_bytes));
         let measurement = Measurement {
             volume_bytes,
             ..Measurement::of_free(free_bytes)
