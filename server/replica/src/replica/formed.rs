@@ -453,11 +453,9 @@ impl Formed {
             mark("consensus message dropped by a node that takes no part");
             return;
         }
-        // Older copies of removed members can elect one of them (R109). One that is leaving still votes (R58).
-        let is_usurper = message.term > self.core.raft.term().0 && {
-            let committed = self.core.members.as_of(self.core.raft.commit());
-            committed.was_removed(message.from) && committed.member(raft::NodeId(message.from.0)).is_none()
-        };
+        // Older copies of removed members can elect one of them (R109).
+        let is_usurper = message.term > self.core.raft.term().0
+            && self.core.members.has_left(message.from, self.core.raft.commit());
         if is_usurper && !mutant("removed_member_raises_the_term") {
             return;
         }

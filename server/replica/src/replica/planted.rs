@@ -24,6 +24,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "older copies of removed members stop the present ones (R109)",
     ),
     (
+        "leaving_voter_counts_as_removed",
+        "a voter stops while the joint configuration that removes it still needs its vote (R58)",
+    ),
+    (
         "kept_values_take_no_space",
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
     ),

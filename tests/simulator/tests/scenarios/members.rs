@@ -618,6 +618,43 @@ fn the_only_voter_goes_on_when_nobody_speaks_of_a_rival_any_more() {
     assert!(cluster.call(0, put("k", "v")).outcome.is_ok());
 }
 
+/// A removal takes two entries: the joint configuration, and the one that ends it. The leader sends an entry while it still
+/// writes it, so after a crash a learner can have the second one, and the leader only the first.
+#[test]
+fn r58_a_leaving_voter_votes_until_the_end_of_the_joint_configuration_is_committed() {
+    let configs = vec![config(1, &[1, 2]), config(2, &[1, 2]), joiner(3, 1)];
+    let mut cluster = Cluster::new(configs, 273);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("the voters are ready", |cluster| is_ready(cluster, 0));
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(code(&cluster.call(0, add_held(name(3)))), None);
+    cluster.run_until("the learner is ready", Cluster::all_ready);
+    let leader = cluster.leader().unwrap();
+    let (leaving, learner) = (1 - leader, 2);
+    let has_one_voter = |cluster: &Cluster, machine: usize| {
+        let configuration = cluster.node(machine).raft().unwrap().configuration();
+        configuration.voters.len() == 1 && configuration.outgoing.is_none()
+    };
+
+    cluster.ask(leader, remove(name(leaving + 1)));
+    cluster.run_until("the leader appends the second entry", |cluster| {
+        has_one_voter(cluster, leader)
+    });
+    cluster.stall_disk(leader);
+    cluster.run_until("the learner has it", |cluster| has_one_voter(cluster, learner));
+    cluster.kill(leader);
+    cluster.resume_disk(leader);
+    cluster.run_for(Duration::from_secs(5));
+    cluster.start(leader);
+    assert!(!has_one_voter(&cluster, leader), "the entry has survived");
+
+    cluster.run_until("the removal completes", |cluster| voters(cluster).len() == 1);
+    write(&mut cluster, learner, "after");
+    cluster.run_until("the node is notified", |cluster| {
+        cluster.node(leaving).is_removed()
+    });
+}
+
 #[test]
 fn late_replies_do_not_undo_a_removal() {
     let mut cluster = three_and(Vec::new(), 272);

@@ -148,6 +148,13 @@ impl Members {
         self.latest_as_of(index).1
     }
 
+    /// Returns whether the removal of a member is complete as of `index`. The joint configuration already lists the member as
+    /// removed, but no election succeeds without a majority of its old half, so the member may still have to vote (R58).
+    pub(crate) fn has_left(&self, identity: NodeId, index: Index) -> bool {
+        let membership = self.as_of(index);
+        membership.was_removed(identity) && membership.member(raft::NodeId(identity.0)).is_none()
+    }
+
     /// The membership in effect as of `index`, with the index of its entry.
     pub(crate) fn latest_as_of(&self, index: Index) -> (Index, &Membership) {
         let known = self.known_as_of(index);

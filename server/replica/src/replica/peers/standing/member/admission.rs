@@ -24,9 +24,12 @@ use crate::replica::shared::presences::Part;
 
 impl Core {
     /// Notifies a node that its identity was removed, which applies to every incarnation. The notice is final, so it
-    /// waits for the commit: the next leader can drop an uncommitted removal.
+    /// waits until the last entry of the change is committed: the next leader can drop an uncommitted one.
     pub(crate) fn tell_removed(&self, identity: NodeId, at: &Address, out: &mut Outbox) {
-        if self.members.as_of(self.raft.commit()).was_removed(identity) {
+        let commit = self.raft.commit();
+        if self.members.has_left(identity, commit)
+            || (mutant("leaving_voter_counts_as_removed") && self.members.as_of(commit).was_removed(identity))
+        {
             self.tell_status((identity, 0), MembershipStatus::Removed, at, out);
         }
     }
