@@ -1,7 +1,7 @@
 //! Items that only the crates of raftkv need. **They are unstable:** any release can change or remove them.
 
 use crate::role::Role;
-use crate::{ChangeChecks, ChangeError, Configuration, NodeId, PeerProgress, Raft, StepDown, Time};
+use crate::{ChangeChecks, ChangeError, Configuration, EntryId, NodeId, PeerProgress, Raft, StepDown, Time};
 
 /// The best successor that is `able`, for a leader that cannot work. If no voter that stays qualifies, it is an outgoing
 /// one, because the change may need that work to complete (R66).
@@ -34,6 +34,12 @@ pub fn check_change(raft: &Raft, now: Time, wanted: &Configuration) -> Result<()
             leader: raft.leader(),
         }),
     }
+}
+
+/// Returns whether an entry that was once in the log has been cut from its end.
+#[must_use]
+pub fn was_truncated(raft: &Raft, entry: EntryId) -> bool {
+    entry.index > raft.base().index && !raft.shared.log.holds(entry)
 }
 
 /// Ends the leadership of a node that the caller takes out of consensus. Does nothing in another role.

@@ -485,6 +485,7 @@ impl Formed {
                     raft::Message::Append { .. } | raft::Message::Heartbeat { .. }
                 ) || mutant("resigned_leader_advances_log_time");
                 self.core.raft.step(now, envelope);
+                self.core.members.forget_truncated(&self.core.raft);
                 if sender_leads && (self.core.raft.leader(), self.core.raft.term()) == (Some(from), term) {
                     let timeout = self.core.config.raft.election_timeout;
                     self.core.clock.leader_heard(term, now, timeout);

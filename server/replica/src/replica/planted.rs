@@ -28,6 +28,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a voter stops while the joint configuration that removes it still needs its vote (R58)",
     ),
     (
+        "truncated_configuration_looks_committed",
+        "a deposed leader acknowledges a change of the members that its successor has overwritten (R56)",
+    ),
+    (
         "kept_values_take_no_space",
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
     ),

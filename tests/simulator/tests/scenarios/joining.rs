@@ -101,6 +101,11 @@ fn all_members_move_at_once_and_find_each_other_by_their_flags() {
     }
 }
 
+fn has_learner(cluster: &Cluster, machine: usize) -> bool {
+    let raft = cluster.node(machine).raft().expect("a log");
+    !raft.configuration().learners.is_empty()
+}
+
 /// The notice of a removal is final, but the next leader can drop an uncommitted one.
 #[test]
 fn a_late_join_request_reveals_no_uncommitted_removal() {
@@ -110,10 +115,6 @@ fn a_late_join_request_reveals_no_uncommitted_removal() {
     assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
     cluster.run_for(Duration::from_secs(1));
     let leader = cluster.leader().expect("a leader");
-    let has_learner = |cluster: &Cluster, machine: usize| {
-        let raft = cluster.node(machine).raft().expect("a log");
-        !raft.configuration().learners.is_empty()
-    };
 
     cluster.set_apart(&[[leader, (leader + 1) % 3], [leader, (leader + 2) % 3]]);
     cluster.ask(leader, remove(name(4)));
@@ -130,5 +131,34 @@ fn a_late_join_request_reveals_no_uncommitted_removal() {
     cluster.run_until("the removal is dropped", |cluster| has_learner(cluster, leader));
 
     assert!(!cluster.node(3).is_removed());
+    write(&mut cluster, 3, "through the learner");
+}
+
+/// One append of the next leader both overwrites the change, and commits the entry in its place.
+#[test]
+fn r56_a_deposed_leader_acknowledges_no_overwritten_change() {
+    let mut cluster = three_and(vec![joiner(4, 1)], 421);
+    cluster.start(3);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
+    cluster.run_for(Duration::from_secs(1));
+    let leader = cluster.leader().expect("a leader");
+
+    cluster.isolate(leader);
+    let removal = cluster.ask_within(leader, remove(name(4)), Duration::from_secs(20));
+    cluster.run_until("the removal is appended", |cluster| !has_learner(cluster, leader));
+    cluster.run_until("another node leads", |cluster| {
+        cluster.leader().is_some_and(|next| next != leader)
+    });
+    write(&mut cluster, (leader + 1) % 3, "meanwhile");
+    assert!(cluster.answer(removal).is_none());
+    cluster.rejoin(leader);
+    // A node looks at its pending changes every 20 ms. After a longer pause, it does so right after the messages that have waited.
+    for _ in 0..10 {
+        cluster.sleep([leader], Duration::from_millis(30));
+    }
+
+    assert_eq!(code(&cluster.wait(removal)), Some(ErrorCode::OutcomeUnknown));
+    assert!(has_learner(&cluster, leader));
     write(&mut cluster, 3, "through the learner");
 }

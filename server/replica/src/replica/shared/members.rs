@@ -233,11 +233,19 @@ impl Members {
         &known.entry.payload
     }
 
-    /// Follows a write to the log, which may cut configurations and append others.
+    /// Forgets the configurations that a new leader has overwritten (R56). This cannot wait for the write to the log: the same
+    /// append can move the commit index beyond them, and until then they would look committed.
+    pub(crate) fn forget_truncated(&mut self, raft: &raft::Raft) {
+        planted!("truncated_configuration_looks_committed" => return);
+        let was_truncated = |known: &mut Known| raft::internal::was_truncated(raft, known.entry.id);
+        while self.known.pop_if(was_truncated).is_some() {}
+    }
+
+    /// Adds the configurations in a write to the log.
     pub(crate) fn follow(&mut self, write: &raft::Write) {
-        if let Some(from) = write.truncate_from {
-            self.known.retain(|known| known.entry.id.index < from);
-        }
+        planted!("truncated_configuration_looks_committed" => {
+            self.known.retain(|known| write.truncate_from.is_none_or(|from| known.entry.id.index < from));
+        });
         for entry in &write.entries {
             if entry.kind == EntryKind::Configuration {
                 let known = Known::of(stored(entry));
