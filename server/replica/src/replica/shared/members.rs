@@ -1,5 +1,8 @@
 //! The configurations in this node's log. Each lists the members with names and addresses.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use bytes::Bytes;
 use raftkv_protocol::{
     Address, ClusterVersion, Introduction, LeaderHint, Member, MemberId, NodeId, NodeName,
@@ -152,6 +155,7 @@ impl Members {
     /// removed, but no election succeeds without a majority of its old half, so the member may still have to vote (R58).
     pub(crate) fn has_left(&self, identity: NodeId, index: Index) -> bool {
         let membership = self.as_of(index);
+        planted!("leaving_voter_counts_as_removed" => return membership.was_removed(identity));
         membership.was_removed(identity) && membership.member(raft::NodeId(identity.0)).is_none()
     }
 
@@ -243,9 +247,7 @@ impl Members {
 
     /// Adds the configurations in a write to the log.
     pub(crate) fn follow(&mut self, write: &raft::Write) {
-        planted!("truncated_configuration_looks_committed" => {
-            self.known.retain(|known| write.truncate_from.is_none_or(|from| known.entry.id.index < from));
-        });
+        planted!("truncated_configuration_looks_committed" => self.truncate_late(write));
         for entry in &write.entries {
             if entry.kind == EntryKind::Configuration {
                 let known = Known::of(stored(entry));

@@ -26,10 +26,7 @@ impl Core {
     /// Notifies a node that its identity was removed, which applies to every incarnation. The notice is final, so it
     /// waits until the last entry of the change is committed: the next leader can drop an uncommitted one.
     pub(crate) fn tell_removed(&self, identity: NodeId, at: &Address, out: &mut Outbox) {
-        let commit = self.raft.commit();
-        if self.members.has_left(identity, commit)
-            || (mutant("leaving_voter_counts_as_removed") && self.members.as_of(commit).was_removed(identity))
-        {
+        if self.members.has_left(identity, self.raft.commit()) {
             self.tell_status((identity, 0), MembershipStatus::Removed, at, out);
         }
     }
