@@ -182,10 +182,15 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
             cluster.kvctl().run(&["delete", "--prefix", &prefix]).code == Some(0)
         });
     }
-    disk.leave_mib(18);
-    let stopped = cluster
-        .kvctl()
-        .run(&["delete", "--prefix", "k/", "--in-portions"]);
+    // The node may still be freeing its log and merged tables, so the other program takes the space again before each delete.
+    let mut deletes = (5..25).map(|part| {
+        disk.leave_mib(18);
+        let prefix = format!("k/{part:02}/");
+        cluster
+            .kvctl()
+            .run(&["delete", "--prefix", &prefix, "--in-portions"])
+    });
+    let stopped = deletes.find(|delete| delete.code != Some(0)).expect("a refusal");
     assert!(stopped.stderr.contains("the disk has no room"), "{stopped:?}");
     assert!(cluster.node(0).is_running());
 }
