@@ -23,10 +23,21 @@ const BLOCK: u16 = 16;
 
 /// Block of consecutive ports. They were free when the block was taken, and no other test process gets the
 /// block until it is dropped.
+///
+/// The block of a failed test stays taken until the process ends. The threads of that test may still run, and their requests
+/// would reach the nodes of the next test with these ports, and make it fail too.
 #[derive(Debug)]
 pub struct PortBlock {
     first: u16,
-    _lock: File,
+    lock: Option<File>,
+}
+
+impl Drop for PortBlock {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            std::mem::forget(self.lock.take());
+        }
+    }
 }
 
 impl PortBlock {
@@ -44,7 +55,8 @@ impl PortBlock {
             let lock = File::create(path).map_err(HarnessError::system("making a port lock"))?;
             let first = RANGE.start + block * BLOCK;
             if lock.try_lock().is_ok() && (first..first + BLOCK).all(is_free) {
-                return Ok(PortBlock { first, _lock: lock });
+                let lock = Some(lock);
+                return Ok(PortBlock { first, lock });
             }
         }
         Err(HarnessError::NoPorts)
@@ -126,6 +138,20 @@ mod tests {
         assert!(
             firsts.windows(2).all(|pair| pair[0] + BLOCK <= pair[1]),
             "{firsts:?}"
+        );
+    }
+
+    #[test]
+    fn the_block_of_a_failed_test_stays_taken() {
+        let block = PortBlock::take().expect("a free block");
+        let number = (block.port(0) - RANGE.start) / BLOCK;
+        let test = std::thread::spawn(move || panic!("the test with {block:?} fails"));
+        assert!(test.join().is_err());
+        let lock = File::open(locks().expect("a directory").join(format!("{number}.lock")));
+        let refusal = lock.expect("the file of the lock").try_lock();
+        assert!(
+            matches!(refusal, Err(fs::TryLockError::WouldBlock)),
+            "{refusal:?}"
         );
     }
 
