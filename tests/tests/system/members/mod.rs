@@ -320,7 +320,9 @@ fn all_nodes_move_to_other_addresses_under_load_and_clients_find_them() {
         nodes[number - 1].wait_until_ready(Deadline::seconds(GENEROUS));
         expected[number - 1][1] = format!("127.0.0.1:{}", nodes[number - 1].native_port());
         wait_for_members(&nodes, &expected);
-        load.wait_for_writes(20);
+        // The client updates its list of members once a second, and a fast machine could move all nodes in less. The load pauses
+        // for 5 ms after each write, so these writes include an update on any machine.
+        load.wait_for_writes(250);
     }
     wait_for_voters(&nodes[0], &["n1", "n2", "n3"]);
     let seen = load.end();
