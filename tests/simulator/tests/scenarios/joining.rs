@@ -101,6 +101,15 @@ fn all_members_move_at_once_and_find_each_other_by_their_flags() {
     }
 }
 
+fn three_and_a_learner(seed: u64) -> Cluster {
+    let mut cluster = three_and(vec![joiner(4, 1)], seed);
+    cluster.start(3);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
+    cluster.run_for(Duration::from_secs(1));
+    cluster
+}
+
 fn has_learner(cluster: &Cluster, machine: usize) -> bool {
     let raft = cluster.node(machine).raft().expect("a log");
     !raft.configuration().learners.is_empty()
@@ -109,11 +118,7 @@ fn has_learner(cluster: &Cluster, machine: usize) -> bool {
 /// The notice of a removal is final, but the next leader can drop an uncommitted one.
 #[test]
 fn a_late_join_request_reveals_no_uncommitted_removal() {
-    let mut cluster = three_and(vec![joiner(4, 1)], 420);
-    cluster.start(3);
-    cluster.run_for(Duration::from_secs(1));
-    assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
-    cluster.run_for(Duration::from_secs(1));
+    let mut cluster = three_and_a_learner(420);
     let leader = cluster.leader().expect("a leader");
 
     cluster.set_apart(&[[leader, (leader + 1) % 3], [leader, (leader + 2) % 3]]);
@@ -137,11 +142,7 @@ fn a_late_join_request_reveals_no_uncommitted_removal() {
 /// One append of the next leader both overwrites the change, and commits the entry in its place.
 #[test]
 fn r56_a_deposed_leader_acknowledges_no_overwritten_change() {
-    let mut cluster = three_and(vec![joiner(4, 1)], 421);
-    cluster.start(3);
-    cluster.run_for(Duration::from_secs(1));
-    assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
-    cluster.run_for(Duration::from_secs(1));
+    let mut cluster = three_and_a_learner(421);
     let leader = cluster.leader().expect("a leader");
 
     cluster.isolate(leader);
