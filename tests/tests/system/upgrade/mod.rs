@@ -49,8 +49,10 @@ fn released_cluster_version() -> ClusterVersion {
         ClusterVersion::V3
     } else if version.ends_with(b" 0.5.0\n") {
         ClusterVersion::V4
-    } else {
+    } else if version.ends_with(b" 0.6.0\n") {
         ClusterVersion::V5
+    } else {
+        ClusterVersion::V6
     }
 }
 

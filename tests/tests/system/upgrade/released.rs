@@ -17,13 +17,14 @@ use tempfile::TempDir;
 use crate::backup::login_key::{forge, is_valid, log_in, stored};
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 6] = [
+const RELEASED: [&str; 7] = [
     FIRST,
     WITH_AUTHORS,
     WITH_USERS,
     WITH_LIMITS,
     WITH_QUOTAS,
     WITH_BOUNDS,
+    WITH_DISK_STATES,
 ];
 
 const FIRST: &str = "57e2480";
@@ -42,6 +43,9 @@ const WITH_QUOTAS: &str = "45f4f0d";
 
 /// The first release with cluster version 5. A second archive has a node that it has stopped.
 const WITH_BOUNDS: &str = "9ef964f";
+
+/// The first release with cluster version 6.
+const WITH_DISK_STATES: &str = "373b7b6";
 
 const READY_SECONDS: u64 = 60;
 
@@ -159,6 +163,7 @@ fn cluster_version(node: &Node) -> Value {
 /// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
 fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
     let version = match commit {
+        WITH_DISK_STATES => ClusterVersion::V6,
         WITH_BOUNDS => ClusterVersion::V5,
         WITH_QUOTAS => ClusterVersion::V4,
         WITH_LIMITS => ClusterVersion::V3,
@@ -237,7 +242,7 @@ fn data_directories_of_released_versions_open_whole() {
         before_and_after_the_raise(commit, released.serve("node"), |node| {
             assert_same_state(node, &released);
             // From cluster version 5 on, that receipt belongs to a name of the access file. Another test has one of a user.
-            if commit != WITH_BOUNDS {
+            if ![WITH_BOUNDS, WITH_DISK_STATES].contains(&commit) {
                 assert_same_receipt(node, &released);
             }
             if commit != FIRST {
@@ -313,7 +318,7 @@ fn an_encrypted_backup_of_a_released_version_is_restored_with_its_rate_limit() {
 
 #[test]
 fn quotas_and_receipts_of_a_released_version_keep_their_owner() {
-    [WITH_QUOTAS, WITH_BOUNDS]
+    [WITH_QUOTAS, WITH_BOUNDS, WITH_DISK_STATES]
         .into_iter()
         .for_each(assert_same_owners);
 }
@@ -348,7 +353,7 @@ fn assert_same_owners(commit: &str) {
 
 #[test]
 fn a_continuous_backup_of_a_released_version_is_restored_at_each_revision() {
-    for commit in [WITH_QUOTAS, WITH_BOUNDS] {
+    for commit in [WITH_QUOTAS, WITH_BOUNDS, WITH_DISK_STATES] {
         restore_each_revision(&Released::unpack(commit));
     }
 }
