@@ -40,14 +40,12 @@ pub struct Title {
 impl Title {
     /// The header for a state of this cluster version.
     ///
-    /// Versions 3 to 5 have the records of version 2, so `kvctl` 0.3 can verify and archive their backups. A server
+    /// Versions 3 to 7 have the records of version 2, so `kvctl` 0.3 can verify and archive their backups. A server
     /// finds the version of the state in the flush metadata, and refuses one that it does not know.
     #[must_use]
     pub fn of_state(version: ClusterVersion, term: u64, index: u64) -> Title {
         let version = match version {
-            ClusterVersion::V3 | ClusterVersion::V4 | ClusterVersion::V5 | ClusterVersion::V6 => {
-                ClusterVersion::V2
-            }
+            ClusterVersion(3..=7) => ClusterVersion::V2,
             other => other,
         };
         Title { version, term, index }

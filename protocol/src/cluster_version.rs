@@ -24,8 +24,10 @@ impl ClusterVersion {
     pub const V5: ClusterVersion = ClusterVersion(5);
     /// The version whose history has no files for flushes without changes.
     pub const V6: ClusterVersion = ClusterVersion(6);
+    /// The version that raftkv 0.8 adds.
+    pub const V7: ClusterVersion = ClusterVersion(7);
     /// The highest version that this build can apply.
-    pub const HIGHEST: ClusterVersion = ClusterVersion::V6;
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V7;
 
     /// Returns whether this build can apply the version.
     #[must_use]

@@ -198,6 +198,11 @@ impl Rules {
         ..Rules::V5
     };
 
+    pub(super) const V7: Rules = Rules {
+        version: ClusterVersion::V7,
+        ..Rules::V6
+    };
+
     /// The part of `expiries_per_entry` that the expiry of a key takes. From cluster version 5 on, long keys count for more.
     pub(super) fn expiry_cost(&self, key: &[u8]) -> usize {
         1 + usize::from(self.version >= ClusterVersion::V5) * (key.len() / KEY_BYTES_PER_EXPIRY)
@@ -228,6 +233,7 @@ impl Rules {
             ClusterVersion::V4 => &Rules::V4,
             ClusterVersion::V5 => &Rules::V5,
             ClusterVersion::V6 => &Rules::V6,
+            ClusterVersion::V7 => &Rules::V7,
             _ => {
                 unreachable!("data of the unknown cluster version {version} is refused before it is applied")
             }

@@ -37,7 +37,7 @@ fn assert_refused(cluster: &mut Cluster, machine: usize, request: Request, reaso
 
 #[test]
 fn a_new_cluster_has_the_highest_version_that_all_founders_can_apply() {
-    assert_eq!(versions(&mut with_old_builds(&[])), [6, 6, 6]);
+    assert_eq!(versions(&mut with_old_builds(&[])), [7, 7, 7]);
     assert_eq!(versions(&mut with_old_builds(&[2])), [1, 1, 1]);
 }
 
@@ -62,7 +62,7 @@ fn a_raise_names_each_old_or_absent_member_and_learner() {
     assert_eq!(versions(&mut cluster), [1, 1, 1, 1]);
     for _ in 0..2 {
         assert_eq!(code(&cluster.call(1, RAISE)), None);
-        assert_eq!(versions(&mut cluster), [6, 6, 6, 6]);
+        assert_eq!(versions(&mut cluster), [7, 7, 7, 7]);
     }
 }
 
@@ -71,9 +71,9 @@ fn an_old_build_is_admitted_only_after_its_upgrade() {
     let mut cluster = with_old_builds(&[3]);
     assert_refused(&mut cluster, 0, add(name(4)), "node4 can apply only version 1");
     cluster.set_old_builds(&[]);
-    assert_eq!(versions(&mut cluster), [6, 6, 6]);
+    assert_eq!(versions(&mut cluster), [7, 7, 7]);
     assert_eq!(code(&cluster.call(0, add(name(4)))), None);
-    assert_eq!(versions(&mut cluster), [6, 6, 6, 6]);
+    assert_eq!(versions(&mut cluster), [7, 7, 7, 7]);
 }
 
 #[test]
