@@ -9,8 +9,9 @@ use raftkv_protocol::{ListedMember, MemberId, NodeId, PeerMessage, RaftBody};
 
 use super::Durations;
 use super::writer::Writer;
+use crate::membership::Membership;
 
-/// Maximum number of nodes with counters. No cluster has that many.
+/// Maximum number of nodes with counters. No cluster has that many, and each change of the members drops the others.
 const MAX_PEERS: usize = 256;
 
 /// Counters of one other node.
@@ -74,6 +75,12 @@ impl PeerTraffic {
         }
     }
 
+    /// Drops the counters of nodes that are no members.
+    pub(crate) fn keep_members(&mut self, membership: &Membership) {
+        self.0
+            .retain(|peer, _| membership.everyone().any(|member| member.identity == *peer));
+    }
+
     /// The counters of all members but `own`. Former members are left out, so that they keep no alert active.
     pub(crate) fn of_members(&self, members: &[ListedMember], own: NodeId) -> Vec<(MemberId, PeerCounts)> {
         let others = members.iter().filter(|listed| listed.member.identity != own);
@@ -117,9 +124,27 @@ impl Writer<'_> {
 mod tests {
     use std::time::Duration;
 
-    use raftkv_protocol::{ClusterId, GroupId, RaftMessage};
+    use raftkv_protocol::{ClusterId, GroupId, Member, RaftMessage};
 
     use super::*;
+
+    #[test]
+    fn a_member_has_counters_after_hundreds_of_predecessors() {
+        let mut traffic = PeerTraffic::default();
+        for identity in (1..1000).map(NodeId) {
+            let member = Member {
+                name: "n".into(),
+                identity,
+                address: "n:7001".into(),
+                http: None,
+                voter: true,
+            };
+            let membership = Membership::of(ClusterId(1), vec![member]);
+            traffic.of(identity).expect("there is room").failures += 1;
+            traffic.keep_members(&membership);
+            assert_eq!((traffic.0.len(), traffic.0[&identity].failures), (1, 1));
+        }
+    }
 
     #[test]
     fn a_round_trip_ends_with_the_answer_to_the_same_heartbeat() {

@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 use super::arrival::Stray;
 use super::handshake::{self, HandshakeError, Incoming};
-use super::names::Names;
+use super::names::{Name, Names};
 use super::node_context::NodeContext;
 use super::socket;
 use super::tls::Trust;
@@ -62,6 +62,11 @@ impl Dialer {
 
     pub(super) fn identity(&self) -> NodeId {
         self.context.identity
+    }
+
+    /// Keeps the last good answer for a host name while the result exists.
+    pub(super) fn hold_name(&self, address: &Address) -> Rc<Name> {
+        self.names.hold(address)
     }
 
     /// Connects to any node at the address. `arrival.rs` decides whether the connection stays.

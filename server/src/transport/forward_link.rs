@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 
 use super::dial::{Dialer, Dialled};
 use super::handshake::{self, Incoming};
+use super::links::{self, Links};
 use super::socket::{self, Read};
 use crate::internal::Input;
 use crate::queues::{Clock, LocalEvents, Undelivered};
@@ -53,7 +54,7 @@ pub(crate) struct ForwardLinks {
     dialer: Rc<Dialer>,
     queue: Rc<LocalEvents>,
     clock: Clock,
-    links: RefCell<BTreeMap<Receiver, Rc<ForwardLink>>>,
+    links: Links<Receiver, ForwardLink>,
     listed: RefCell<Vec<Rc<ForwardLink>>>,
 }
 
@@ -63,7 +64,7 @@ impl ForwardLinks {
             dialer,
             queue,
             clock,
-            links: RefCell::default(),
+            links: Links::default(),
             listed: RefCell::default(),
         }
     }
@@ -101,13 +102,13 @@ impl ForwardLinks {
     }
 
     fn link(&self, to: Receiver) -> Rc<ForwardLink> {
-        let mut links = self.links.borrow_mut();
-        let make = |to: &Receiver| {
-            let link = Rc::new(ForwardLink::new(to.clone(), self.queue.clone()));
-            tokio::task::spawn_local(link.clone().run(self.dialer.clone(), self.clock));
-            link
-        };
-        links.entry(to).or_insert_with_key(make).clone()
+        if let Some(link) = self.links.borrow().get(&to) {
+            return link.clone();
+        }
+        let link = Rc::new(ForwardLink::new(to.clone(), self.queue.clone()));
+        let task = link.clone().run(self.dialer.clone(), self.clock);
+        links::start(&self.links, to, link.clone(), task);
+        link
     }
 }
 
@@ -185,12 +186,15 @@ impl ForwardLink {
     }
 
     async fn run(self: Rc<ForwardLink>, dialer: Rc<Dialer>, clock: Clock) {
+        let _name = dialer.hold_name(&self.address);
         loop {
             let is_wanted = std::mem::take(&mut self.state.borrow_mut().is_wanted);
             let has_requests = !self.state.borrow().waiting.is_empty();
             if !is_wanted && !has_requests {
-                self.wanted.notified().await;
-                continue;
+                match links::is_wanted_again(&self.wanted).await {
+                    true => continue,
+                    false => return,
+                }
             }
             match dialer.dial_forwarder(&self.address, self.node).await {
                 Ok(dialled) => self.serve(dialled, clock).await,
@@ -350,37 +354,35 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::time::Duration;
 
-    use raftkv_protocol::NodeName;
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::config::RequestSettings;
     use crate::queues::EventQueue;
-    use crate::transport::{Identity, NodeContext, PortTls};
+    use crate::transport::NodeContext;
+    use crate::transport::peer_link::tests::closed_port;
 
     fn links(events: &Rc<LocalEvents>) -> ForwardLinks {
-        let identity = Identity {
-            name: NodeName::from("follower"),
-            identity: NodeId(1),
-            address: Address::from("127.0.0.1:1"),
-            http: None,
-            cluster: None,
+        let dialer = Dialer::new(Arc::new(NodeContext::for_tests()));
+        ForwardLinks::new(Rc::new(dialer), events.clone(), Clock::start())
+    }
+
+    #[tokio::test]
+    async fn the_link_to_a_node_that_is_gone_ends() {
+        let test = async {
+            let links = links(&Rc::new(LocalEvents::beside(&EventQueue::default())));
+            let (_socket, address) = closed_port();
+            links.prepare(address, NodeId(2));
+            assert_eq!(links.links.borrow().len(), 1);
+            let mut looks = tokio::time::interval(Duration::from_millis(50));
+            while !links.links.borrow().is_empty() {
+                looks.tick().await;
+            }
         };
-        let requests = RequestSettings {
-            limits: Default::default(),
-            flags: Default::default(),
-            proxies: Default::default(),
-            etcd_metrics: None,
-            bounds: Default::default(),
-        };
-        let context = NodeContext::new(identity, &requests, PortTls::default(), None, Arc::default());
-        ForwardLinks::new(
-            Rc::new(Dialer::new(Arc::new(context))),
-            events.clone(),
-            Clock::start(),
-        )
+        let test = tokio::time::timeout(Duration::from_secs(30), test);
+        let ended = tokio::task::LocalSet::new().run_until(test).await;
+        ended.expect("the link ends");
     }
 
     #[tokio::test]

@@ -25,6 +25,7 @@
 //! self_signed.rs   those of etcd's --auto-tls
 //! connection_limit.rs  the shares of clients in the connections of a port
 //! arrival.rs       whether a connection has reached the intended node
+//! links.rs         when an outgoing link ends
 //! liveness.rs      whether the machine of a client has vanished
 //! probes.rs        whether silent members run
 //! login_survey.rs  whether all members let logins expire
@@ -42,6 +43,7 @@ mod exposure;
 mod forward_link;
 pub(crate) mod handshake;
 mod inquiry;
+mod links;
 pub(crate) mod liveness;
 mod login_survey;
 mod names;

@@ -23,14 +23,15 @@ const FRESH_TIMEOUT: Duration = Duration::from_millis(100);
 type Answer = io::Result<Addresses>;
 type Lookup = dyn Fn(Address) -> Pin<Box<dyn Future<Output = Answer>>>;
 
-/// All names resolved so far.
+/// The names in use.
 pub(super) struct Names {
     lookup: Box<Lookup>,
     names: RefCell<BTreeMap<Address, Rc<Name>>>,
 }
 
+/// The answers for one name.
 #[derive(Default)]
-struct Name {
+pub(super) struct Name {
     last_good: RefCell<Option<Addresses>>,
     last_failure: RefCell<Option<(io::ErrorKind, String)>>,
     /// See [`Names::pass_over`].
@@ -58,15 +59,19 @@ impl Names {
         }
     }
 
+    /// Returns the entry of a name. A new entry replaces all that nobody holds.
+    pub(super) fn hold(&self, address: &Address) -> Rc<Name> {
+        let mut names = self.names.borrow_mut();
+        if !names.contains_key(address) {
+            names.retain(|_, name| Rc::strong_count(name) > 1);
+        }
+        names.entry(address.clone()).or_default().clone()
+    }
+
     /// Addresses of a host name, in the order in which to try them. Waits at most `patience` for the first
     /// answer.
     pub(super) async fn addresses(&self, address: &Address, patience: Duration) -> Answer {
-        let name = self
-            .names
-            .borrow_mut()
-            .entry(address.clone())
-            .or_default()
-            .clone();
+        let name = self.hold(address);
         let answered = name.answered.notified();
         if !name.is_asked.replace(true) {
             tokio::task::spawn_local(name.clone().ask((self.lookup)(address.clone())));
@@ -185,6 +190,21 @@ mod tests {
                 names.addresses(&node, PATIENCE).await.expect("the new one"),
                 at(2)
             );
+        });
+    }
+
+    #[test]
+    fn a_name_that_nobody_holds_is_forgotten() {
+        within_a_runtime(async {
+            let names = Names::asking(|_| Box::pin(async { Ok(at(1)) }));
+            let member = Address::from("member.example:7000");
+            let held = names.hold(&member);
+            for number in 0..10 {
+                let node = Address::from(format!("node{number}.example:7000").as_str());
+                names.addresses(&node, PATIENCE).await.expect("an answer");
+            }
+            assert_eq!(names.names.borrow().len(), 2);
+            assert!(Rc::ptr_eq(&held, &names.hold(&member)));
         });
     }
 

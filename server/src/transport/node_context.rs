@@ -177,10 +177,10 @@ impl NodeContext {
             membership.removed.retain(|gone| !former.contains(&gone.identity));
             tls.known().set_members(&membership);
         }
+        self.known().members.clone_from(&membership.members);
         for member in membership.everyone() {
             self.note_peer(member.identity, &member.address);
         }
-        self.known().members.clone_from(&membership.members);
     }
 
     pub(crate) fn other_members(&self) -> Vec<Member> {
@@ -189,13 +189,13 @@ impl NodeContext {
         members
     }
 
-    /// Remembers the address of a node. The number is limited: at worst an unknown sender can prevent further
-    /// addresses from being remembered.
+    /// Remembers the address of a node. If there are too many, those of other nodes than the members are forgotten.
     pub(crate) fn note_peer(&self, identity: NodeId, address: &Address) {
-        let peers = &mut self.known().peers;
-        if peers.len() < MAX_KNOWN_PEERS || peers.contains_key(&identity) {
-            peers.insert(identity, address.clone());
+        let Known { peers, members, .. } = &mut *self.known();
+        if peers.len() >= MAX_KNOWN_PEERS && !peers.contains_key(&identity) {
+            peers.retain(|peer, _| members.iter().any(|member| member.identity == *peer));
         }
+        peers.insert(identity, address.clone());
     }
 
     pub(crate) fn peer_address(&self, identity: NodeId) -> Option<Address> {
@@ -215,5 +215,62 @@ impl NodeContext {
             // Consensus must continue however many clients there are.
             (Open::TooMany, Speaker::Peer | Speaker::Forwarder) | (Open::Few, _) => Availability::Serving,
         }
+    }
+}
+
+#[cfg(test)]
+impl NodeContext {
+    /// A node without a cluster, TLS or users.
+    pub(super) fn for_tests() -> NodeContext {
+        let identity = Identity {
+            name: NodeName::from("follower"),
+            identity: NodeId(1),
+            address: Address::from("127.0.0.1:1"),
+            http: None,
+            cluster: None,
+        };
+        let requests = RequestSettings {
+            limits: Default::default(),
+            flags: Default::default(),
+            proxies: Default::default(),
+            etcd_metrics: None,
+            bounds: Default::default(),
+        };
+        NodeContext::new(identity, &requests, PortTls::default(), None, Arc::default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn address(number: u64) -> Address {
+        Address::from(format!("node{number}:7001").as_str())
+    }
+
+    fn with_member(number: u64) -> Membership {
+        let member = Member {
+            name: NodeName::from("n"),
+            identity: NodeId(number),
+            address: address(number),
+            http: None,
+            voter: true,
+        };
+        Membership::of(ClusterId(1), vec![member])
+    }
+
+    #[test]
+    fn neither_former_members_nor_strangers_keep_an_address_from_being_known() {
+        let context = NodeContext::for_tests();
+        for number in 1..=1000 {
+            context.know_members(&with_member(number));
+            assert_eq!(context.peer_address(NodeId(number)), Some(address(number)));
+        }
+        for number in 1001..=2000 {
+            context.note_peer(NodeId(number), &address(number));
+            assert_eq!(context.peer_address(NodeId(number)), Some(address(number)));
+        }
+        assert_eq!(context.peer_address(NodeId(1000)), Some(address(1000)));
+        assert!(context.known().peers.len() <= MAX_KNOWN_PEERS);
     }
 }

@@ -17,6 +17,7 @@ use super::arrival::{Arrival, Stray};
 use super::backoff::Backoff;
 use super::dial::{Dialer, Dialled};
 use super::handshake::{self, HandshakeError};
+use super::links::{self, Links};
 use super::peer_queue::PeerQueue;
 use super::socket::{self, Read, ReadBuffer};
 use crate::internal::Input;
@@ -26,7 +27,7 @@ use crate::queues::LocalEvents;
 /// Limit for encoded and unsent bytes. Beyond it messages stay in the queue, which can still drop them.
 const ENCODED_BYTES: usize = 1 << 20;
 
-/// Maximum number of addresses. No cluster has that many nodes, so only invalid messages are dropped.
+/// Maximum number of addresses in use at one time. No cluster has that many nodes, so only invalid messages are dropped.
 const MAX_LINKS: usize = 256;
 
 /// Minimum duration of a successful connection. A shorter one counts as a failed attempt, so that a peer that
@@ -46,7 +47,7 @@ pub(crate) struct PeerLinks {
     dialer: Rc<Dialer>,
     queue: Rc<LocalEvents>,
     max_unsent_bytes: usize,
-    links: RefCell<BTreeMap<Address, Rc<PeerLink>>>,
+    links: Links<Address, PeerLink>,
     /// Connections with messages of the current batch.
     listed: RefCell<Vec<Rc<PeerLink>>>,
 }
@@ -57,7 +58,7 @@ impl PeerLinks {
             dialer,
             queue,
             max_unsent_bytes,
-            links: RefCell::default(),
+            links: Links::default(),
             listed: RefCell::default(),
         }
     }
@@ -104,11 +105,10 @@ impl PeerLinks {
     }
 
     fn link(&self, to: &Address) -> Option<Rc<PeerLink>> {
-        let mut links = self.links.borrow_mut();
-        if let Some(link) = links.get(to) {
+        if let Some(link) = self.links.borrow().get(to) {
             return Some(link.clone());
         }
-        if links.len() >= MAX_LINKS {
+        if self.links.borrow().len() >= MAX_LINKS {
             return None;
         }
         let link = Rc::new(PeerLink::new(
@@ -116,8 +116,8 @@ impl PeerLinks {
             self.max_unsent_bytes,
             self.dialer.traffic.clone(),
         ));
-        links.insert(to.clone(), link.clone());
-        tokio::task::spawn_local(link.clone().run(self.dialer.clone(), self.queue.clone()));
+        let task = link.clone().run(self.dialer.clone(), self.queue.clone());
+        links::start(&self.links, to.clone(), link.clone(), task);
         Some(link)
     }
 }
@@ -204,13 +204,16 @@ impl PeerLink {
     }
 
     async fn run(self: Rc<PeerLink>, dialer: Rc<Dialer>, queue: Rc<LocalEvents>) {
+        let _name = dialer.hold_name(&self.address);
         let mut backoff = Backoff::new();
         // Without randomness the delays are not spread, but connecting still works.
         let mut random = fastrand::Rng::with_seed(getrandom::u64().unwrap_or_default());
         loop {
             if self.state.borrow().queue.is_empty() {
-                self.wanted.notified().await;
-                continue;
+                match links::is_wanted_again(&self.wanted).await {
+                    true => continue,
+                    false => return,
+                }
             }
             match dialer.dial_peer(&self.address).await {
                 Ok(dialled) => {
@@ -359,5 +362,53 @@ async fn read_nothing(stream: &Stream, mut buffer: ReadBuffer) -> io::Error {
             Ok(Read::End) => return handshake::closed(),
             Err(error) => return error,
         }
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use std::sync::Arc;
+
+    use raftkv_protocol::internal::NodeMessage;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+    use crate::queues::EventQueue;
+    use crate::transport::NodeContext;
+
+    /// An address that refuses connections while the socket exists.
+    pub(in crate::transport) fn closed_port() -> (TcpSocket, Address) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = Address::from(socket.local_addr().unwrap().to_string().as_str());
+        (socket, address)
+    }
+
+    #[tokio::test]
+    async fn a_new_address_is_called_after_hundreds_of_former_ones() {
+        let test = async {
+            let dialer = Rc::new(Dialer::new(Arc::new(NodeContext::for_tests())));
+            let events = Rc::new(LocalEvents::beside(&EventQueue::default()));
+            let links = PeerLinks::new(dialer, events, 1 << 20);
+            let send = |to: &Address| {
+                let (incarnation, address) = (1, to.clone());
+                links.send(to, Message::Node(NodeMessage::Outdated { incarnation, address }));
+            };
+            let former = Vec::from_iter((0..MAX_LINKS).map(|_| closed_port()));
+            former.iter().for_each(|(_, address)| send(address));
+
+            let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = Address::from(member.local_addr().unwrap().to_string().as_str());
+            let mut heartbeats = tokio::time::interval(Duration::from_millis(50));
+            loop {
+                tokio::select! {
+                    _ = heartbeats.tick() => send(&address),
+                    accepted = member.accept() => return accepted.unwrap(),
+                }
+            }
+        };
+        let test = tokio::time::timeout(Duration::from_secs(30), test);
+        let called = tokio::task::LocalSet::new().run_until(test).await;
+        called.expect("the new member is called");
     }
 }

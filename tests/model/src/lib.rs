@@ -165,6 +165,8 @@ pub struct Model {
     /// Idempotency keys, by the index of the executed entry.
     names: Versions<u64, Named>,
     users: Versions<(), Users>,
+    /// The last time of day that a leader has recorded, and its log time.
+    wall_time_us: Option<(u64, u64)>,
     hold: Versions<(), raftkv_protocol::Hold>,
     replayed: hold::Replayed,
     done: HashMap<ProposalId, Vec<Done>>,
@@ -194,6 +196,7 @@ impl Model {
             sessions: Versions::default(),
             names: Versions::default(),
             users: Versions::default(),
+            wall_time_us: None,
             hold: Versions::default(),
             replayed: hold::Replayed::default(),
             done: HashMap::new(),
@@ -215,6 +218,7 @@ impl Model {
         }
         self.end_due();
         self.end_limits();
+        self.follow_wall_time(entry);
         let attempt = match (entry.kind, decode_command(&entry.payload)) {
             (EntryKind::Command, Ok(command)) => self.apply_command(entry, &command),
             (EntryKind::Command | EntryKind::Noop | EntryKind::Configuration, _) => None,

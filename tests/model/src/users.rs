@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, Command, Guard, KeySpan, LimitScope, Password, Permission,
-    PermissionKind, ROOT, RateLimit, split_guard,
+    Answer, AuthAnswer, AuthCommand, AuthError, ClusterVersion, Command, Guard, KeySpan, LimitScope,
+    Password, Permission, PermissionKind, ROOT, RateLimit, decode_command, split_guard,
 };
-use raftkv_raft::Entry;
+use raftkv_raft::{Entry, EntryKind};
 
 use super::{Model, Outcome};
 
@@ -36,6 +36,7 @@ pub(super) struct Users {
     /// Last creation or loss of a right, for each user.
     narrowed: BTreeMap<String, u64>,
     token_added: BTreeMap<String, u64>,
+    token_expires: BTreeMap<String, Option<u64>>,
     public_set: u64,
 }
 
@@ -142,6 +143,7 @@ impl Users {
                     return Err(AuthError::TokenExists);
                 }
                 self.token_added.insert(token.name.clone(), next);
+                self.token_expires.insert(token.name.clone(), token.expires);
             }
             AuthCommand::RevokeToken(name) => {
                 drop(listed.tokens.remove(name).ok_or(AuthError::TokenNotFound)?)
@@ -171,6 +173,16 @@ impl Users {
             _ => unreachable!("the tenants do not draw {command:?}"),
         }
         Ok(self.listed != before)
+    }
+
+    /// Keeps only the last hundred of the tokens that have expired at this second.
+    fn delete_expired_tokens(&mut self, now: u64) {
+        let with_end =
+            |name: &String| Some((self.token_expires[name].filter(|end| *end <= now)?, name.clone()));
+        let expired = BTreeSet::from_iter(self.listed.tokens.keys().filter_map(with_end));
+        for (_, name) in expired.iter().rev().skip(100) {
+            self.listed.tokens.remove(name);
+        }
     }
 
     fn holds(&self, guard: &Guard) -> bool {
@@ -233,6 +245,12 @@ impl Model {
         let answer = match users.execute(command, self.log_time_us) {
             Err(error) => AuthAnswer::Refused(error),
             Ok(takes_revision) => {
+                if let (AuthCommand::AddToken(new), Some((wall_us, at_us))) = (command, self.wall_time_us)
+                    && self.version >= ClusterVersion::V7
+                {
+                    let leader_us = wall_us.saturating_add(self.log_time_us - at_us);
+                    users.delete_expired_tokens(new.created.min(leader_us / 1_000_000));
+                }
                 users.listed.changes += u64::from(takes_revision);
                 let revision = users.listed.changes + 1;
                 self.users.set(self.index(), &(), Some(users));
@@ -240,6 +258,20 @@ impl Model {
             }
         };
         Ok(Answer::Auth(Box::new(answer)))
+    }
+
+    /// Notes the leader's time of day. At cluster version 1 it is in the stamp of a tick.
+    pub(super) fn follow_wall_time(&mut self, entry: &Entry) {
+        let wall_us = match (entry.kind, decode_command(&entry.payload)) {
+            (EntryKind::Command, Ok(Command::WallTime { wall_us })) => wall_us,
+            (EntryKind::Command, Ok(Command::Tick))
+                if entry.stamp.session == 0 && entry.stamp.sequence != 0 =>
+            {
+                entry.stamp.sequence
+            }
+            _ => return,
+        };
+        self.wall_time_us = Some((wall_us, self.log_time_us));
     }
 
     /// Removes the rate limits whose time has passed.

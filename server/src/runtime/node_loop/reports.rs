@@ -130,6 +130,7 @@ impl NodeLoop {
             LogEvent::Formed(membership) => self.context.join_cluster(membership),
             LogEvent::MembersChanged(membership) => {
                 self.context.know_members(membership);
+                self.peers.traffic().keep_members(membership);
                 let leads = self.node.raft().is_some_and(|raft| raft.leader() == Some(itself));
                 if let Some(before) = self.log_events.members.as_ref().filter(|_| leads) {
                     self.state.users.member_requests.log_others(before, membership);

@@ -95,6 +95,8 @@ pub(super) struct Rules {
     pub(super) erases_history: bool,
     /// True if the files of history that have no events are deleted. Older builds would take their absence for damage.
     pub(super) drops_empty_history: bool,
+    /// Number of expired tokens that remain when a token is issued (`tables/auth/changes.rs`).
+    pub(super) kept_expired_tokens: usize,
     /// Base of the limit for the bytes that a transaction examines (`apply/txn/work.rs`).
     pub(super) max_examined_bytes: u64,
 }
@@ -141,6 +143,7 @@ impl Rules {
         has_digests: false,
         erases_history: false,
         drops_empty_history: false,
+        kept_expired_tokens: usize::MAX,
         max_examined_bytes: u64::MAX,
     };
 
@@ -200,6 +203,7 @@ impl Rules {
 
     pub(super) const V7: Rules = Rules {
         version: ClusterVersion::V7,
+        kept_expired_tokens: 100,
         ..Rules::V6
     };
 

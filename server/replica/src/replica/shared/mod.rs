@@ -8,6 +8,7 @@
 //! status.rs     headers and refusals
 //! members.rs    configurations in the log
 //! presences.rs  addresses of the members, and whether this node participates
+//! latest.rs     a small map that evicts its oldest entry
 //! elections.rs  the term of the first election after a start
 //! log_clock.rs  log time, the clock for leases and expiring keys
 //! promises.rs   renewals of leases that the log does not have yet
@@ -22,6 +23,7 @@ pub(super) mod core;
 mod elections;
 pub(super) mod expiry;
 pub(super) mod input;
+pub(super) mod latest;
 pub(super) mod log_clock;
 pub(super) mod members;
 pub(super) mod mode;

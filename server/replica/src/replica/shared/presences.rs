@@ -2,11 +2,13 @@
 //! the results here.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, Introduction, NodeId};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
+use super::latest::Latest;
 use super::members::is_only_voter;
 use crate::membership::Membership;
 use crate::replica::types::fence::Fence;
@@ -77,7 +79,7 @@ pub(crate) struct Presences {
     /// The members that have spoken since this process started. So they have had a log.
     pub(crate) seen: BTreeMap<NodeId, Seen>,
     /// Indirectly learned addresses of identities that no local configuration lists yet.
-    pub(crate) learned_addresses: BTreeMap<NodeId, Address>,
+    pub(crate) learned_addresses: Latest<NodeId, Address>,
 }
 
 impl Presences {
@@ -93,7 +95,7 @@ impl Presences {
             start_without_leader: Some(now),
             has_known_leader: false,
             seen: BTreeMap::new(),
-            learned_addresses: BTreeMap::new(),
+            learned_addresses: Latest::default(),
         }
     }
 
@@ -133,9 +135,17 @@ impl Presences {
 
     /// Stores an indirectly learned address.
     pub(crate) fn learn(&mut self, identity: NodeId, address: &Address) {
-        if self.learned_addresses.len() < MAX_ADDRESSES || self.learned_addresses.contains_key(&identity) {
-            self.learned_addresses.insert(identity, address.clone());
-        }
+        self.learned_addresses.insert(identity, address.clone());
+    }
+
+    /// Forgets the former members that have been silent for this time. One that has just left may still need answers.
+    pub(crate) fn forget_former_members(&mut self, members: &Membership, now: Time, silence: Duration) {
+        self.seen.retain(|identity, seen| {
+            members.member(raft::NodeId(identity.0)).is_some()
+                || seen.heard.is_some_and(|heard| now.since(heard) < silence)
+        });
+        self.learned_addresses
+            .retain(|identity| !members.was_removed(*identity) || self.seen.contains_key(identity));
     }
 
     /// Notes a consensus message of a member, whose configured address is `configured`.
@@ -228,5 +238,63 @@ pub(crate) fn lease_drift_ppm(leases: LeaderLeases) -> Option<u32> {
     match leases {
         LeaderLeases::Off => None,
         LeaderLeases::On { max_clock_drift_ppm } => Some(max_clock_drift_ppm),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftkv_protocol::{ClusterId, Member};
+
+    use super::*;
+
+    fn address(number: u64) -> Address {
+        Address::from(format!("node{number}:7001").as_str())
+    }
+
+    fn presences() -> Presences {
+        Presences {
+            incarnation: 1,
+            part: Part::Takes,
+            awaits_second_voter: false,
+            next_telling: Time(0),
+            start_without_leader: None,
+            has_known_leader: true,
+            seen: BTreeMap::new(),
+            learned_addresses: Latest::default(),
+        }
+    }
+
+    #[test]
+    fn a_removed_member_is_forgotten_once_it_is_silent() {
+        let member = |number| Member {
+            name: format!("n{number}").as_str().into(),
+            identity: NodeId(number),
+            address: address(number),
+            http: None,
+            voter: number == 1,
+        };
+        let members = Membership::of(ClusterId(1), vec![member(1), member(2)]).towards(vec![member(1)]);
+        let (mut presences, silence) = (presences(), Duration::from_secs(5));
+        (1..=2).for_each(|number| presences.heard_from(NodeId(number), &address(number), Time(0)));
+        (2..=3).for_each(|number| presences.learn(NodeId(number), &address(number)));
+        let mut known_at = |now| {
+            presences.forget_former_members(&members, now, silence);
+            let seen = Vec::from_iter(presences.seen.keys().map(|node| node.0));
+            (
+                seen,
+                Vec::from_iter(presences.learned_addresses.keys().map(|node| node.0)),
+            )
+        };
+        assert_eq!(known_at(Time(0)), (vec![1, 2], vec![2, 3]));
+        assert_eq!(known_at(Time(0).after(silence)), (vec![1], vec![3]));
+    }
+
+    #[test]
+    fn a_new_address_is_learned_after_hundreds_of_others() {
+        let mut presences = presences();
+        (1..=1000).for_each(|number| presences.learn(NodeId(number), &address(number)));
+        let learned = &presences.learned_addresses;
+        assert_eq!(learned.get(&NodeId(1000)), Some(&address(1000)));
+        assert_eq!(learned.keys().count(), MAX_ADDRESSES);
     }
 }

@@ -192,6 +192,7 @@ impl Store {
         let context = Context {
             rules: self.rules,
             log_time_us: self.log_time_us,
+            wall_clock: &self.wall_clock,
             is_on_hold: self.hold().is_some(),
             effects: &mut self.effects,
         };

@@ -3,12 +3,14 @@
 use raftkv_raft::simulation::planted;
 
 use crate::store::effects::EffectsHash;
+use crate::store::records::wall_clock::WallClock;
 use crate::store::rules::Rules;
 
 /// The circumstances of the entry that is being applied.
 pub(in crate::store) struct Context<'s> {
     pub(in crate::store) rules: &'static Rules,
     pub(in crate::store) log_time_us: u64,
+    pub(in crate::store) wall_clock: &'s WallClock,
     /// True while clients cannot write (`hold.rs`).
     pub(in crate::store) is_on_hold: bool,
     /// The hash to which the command adds its effects.

@@ -101,7 +101,7 @@ impl Draft<'_> {
                 permissions.remove(place.ok_or(AuthError::PermissionNotGranted)?);
                 self.set_permissions(role, permissions)
             }
-            AuthCommand::AddToken(token) => self.add_token(token),
+            AuthCommand::AddToken(token) => self.add_token(token).map(|()| self.delete_expired_tokens(token)),
             AuthCommand::RevokeToken(name) => {
                 let hash = *self
                     .state
@@ -263,6 +263,27 @@ impl Draft<'_> {
         }
         self.put_token(token.hash, Some(token.clone()));
         Ok(())
+    }
+
+    /// Deletes the tokens that had expired when `new` was issued, so that they never fill the table. The last ones stay, so
+    /// that their clients learn the reason, and a rotation can still revoke them.
+    ///
+    /// Both the issuer's clock and the leader's must have passed an expiry, because one of them can be far ahead.
+    fn delete_expired_tokens(&mut self, new: &StoredToken) {
+        let context = self.context;
+        let leader_us = context
+            .wall_clock
+            .newest()
+            .map_or(0, |record| record.wall_at(context.log_time_us));
+        let now = new.created.min(leader_us / 1_000_000);
+        let expired = |token: &StoredToken| Some((token.expires.filter(|end| *end <= now)?, token.hash));
+        let mut expired = Vec::from_iter(self.state.tokens().filter_map(expired));
+        // The sort is stable, so the names decide between equal times.
+        expired.sort_by_key(|(end, _)| *end);
+        expired.truncate(expired.len().saturating_sub(context.rules.kept_expired_tokens));
+        for (_, hash) in expired {
+            self.put_token(hash, None);
+        }
     }
 
     fn set_public(&mut self, permissions: &[Permission]) -> Done {

@@ -1,12 +1,14 @@
 //! Changes of users, their storage, and guards.
 
+use raftkv_model::{Model, Moment};
 use raftkv_protocol::{
-    AuthError, AuthImport, CheckedCommand, Command, Condition, ErrorCode, Guard, ImportedUser, KeySpan,
-    LeaseId, Lifetime, Limits, Op, PasswordHash, PermissionKind, Previous, Role, Txn,
+    AuthError, AuthImport, CheckedCommand, ClusterVersion, Command, Condition, ErrorCode, Guard,
+    ImportedUser, KeySpan, LeaseId, Lifetime, Limits, Op, PasswordHash, PermissionKind, Previous, Role, Txn,
 };
 use raftkv_raft::EntryKind;
 
 use super::*;
+use crate::membership::cluster_version_in;
 use crate::store::tests::rig::{Applier, put};
 
 fn change(applier: &mut Applier, command: AuthCommand) -> Result<u64, AuthError> {
@@ -267,4 +269,52 @@ fn a_lease_needs_the_right_to_write_all_its_keys() {
             }
         }
     }
+}
+
+/// Issues 150 tokens that end at the seconds 1000 to 1149, and then one more. Returns the numbers of those that are gone.
+fn tokens_deleted_at(version: ClusterVersion, leader_s: u64, issuer_s: u64) -> Vec<u8> {
+    let (mut applier, mut model) = (Applier::new(), Model::new(cluster_version_in));
+    applier.raise_to(version);
+    model.apply(applier.last_entry(), Moment::default());
+    let mut apply = |command: CheckedCommand| {
+        let entry = applier.entry(EntryKind::Command, 0, command.encoded().clone());
+        model.apply(&entry, Moment::default());
+        applier.apply_first(&[entry]);
+    };
+    let issue = |number: u8, created, expires| {
+        CheckedCommand::auth(AuthCommand::AddToken(StoredToken {
+            created,
+            expires,
+            ..token(&number.to_string(), number)
+        }))
+    };
+    let (name, password) = ("alice".to_owned(), Password::Unset);
+    apply(CheckedCommand::auth(AuthCommand::AddUser { name, password }));
+    apply(issue(200, 1, None));
+    (0..150).for_each(|number| apply(issue(number, 1, Some(1000 + u64::from(number)))));
+    apply(CheckedCommand::wall_time(leader_s * 1_000_000));
+    apply(issue(201, issuer_s, Some(u64::MAX)));
+
+    let stored = applier.store.auth();
+    let last = applier.store.applied().expect("entries").get();
+    let names = Vec::from_iter(stored.tokens().map(|token| token.name.clone()));
+    assert_eq!(names, Vec::from_iter(model.users_at(last).tokens.into_keys()));
+    let issued = (0..150).chain([200, 201]);
+    Vec::from_iter(issued.filter(|number| stored.token(&[*number; 32]).is_none()))
+}
+
+#[test]
+fn a_new_token_deletes_the_expired_ones_except_the_last_hundred() {
+    let (v6, v7) = (ClusterVersion::V6, ClusterVersion::V7);
+    assert_eq!(tokens_deleted_at(v7, 5000, 5000), Vec::from_iter(0..50));
+    assert_eq!(tokens_deleted_at(v7, 1102, 1102), [0, 1, 2]);
+    assert!(
+        tokens_deleted_at(v7, 5000, 1).is_empty(),
+        "the leader's clock is ahead"
+    );
+    assert!(
+        tokens_deleted_at(v7, 1, 5000).is_empty(),
+        "the issuer's clock is ahead"
+    );
+    assert!(tokens_deleted_at(v6, 5000, 5000).is_empty());
 }

@@ -27,7 +27,7 @@ use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::is_only_voter;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::shared::presences::{Contender, MAX_ADDRESSES, Part, Seen, lease_drift_ppm};
+use crate::replica::shared::presences::{Contender, Part, Seen, lease_drift_ppm};
 use crate::replica::{LogEvent, Warning, WarningKind};
 
 /// What a process with the identity of a member is.
@@ -54,6 +54,11 @@ impl Peers {
             ASK_INTERVAL
         };
         core.presences.next_telling = now.after(interval);
+        // Until a removal is committed, the log can be truncated before it.
+        if core.members.latest_index() <= core.raft.commit() {
+            core.presences
+                .forget_former_members(core.members.current(), now, ALIVE);
+        }
         let ours = &core.config.introduction;
         let members = core.members.current().everyone().map(|member| member.identity);
         let mut others = BTreeSet::from_iter(members.filter(|member| *member != ours.identity));
@@ -255,10 +260,10 @@ impl Peers {
 
     /// Notes the announcement of a known copy.
     pub(crate) fn hear_copy(&mut self, presence: &Presence, now: Time) {
-        let (last, copies) = (self.last_entry_at(&presence.address), &mut self.member.copies);
-        if copies.len() < MAX_ADDRESSES {
-            copies.insert((presence.identity, presence.address.clone()), last);
-        }
+        let last = self.last_entry_at(&presence.address);
+        self.member
+            .copies
+            .insert((presence.identity, presence.address.clone()), last);
         self.member.copy_heard = Some((presence.clone(), now));
     }
 

@@ -15,7 +15,7 @@ mod fencing;
 pub(crate) mod replacement;
 mod restoring;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use raftkv_protocol::{Address, Introduction, NodeId, NodeName, Presence, Revision};
 use raftkv_raft::simulation::{mark, mutant};
@@ -28,6 +28,7 @@ use super::{ASK_INTERVAL, CALL_INTERVAL, LASTING, Logged, TELL_INTERVAL};
 use crate::membership::Membership;
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::{Core, Ending};
+use crate::replica::shared::latest::Latest;
 use crate::replica::shared::members::{may_grow, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
@@ -50,7 +51,7 @@ pub(crate) struct Insider {
     /// Whether this node has founded a cluster alone, and waits because a quorum of another cluster lists it.
     is_listed_by_quorum: bool,
     /// The addresses at which known copies have run, and their last entries. A longer log there is another directory.
-    copies: BTreeMap<(NodeId, Address), Option<(u64, u64)>>,
+    copies: Latest<(NodeId, Address), Option<(u64, u64)>>,
     /// The last announcement of a known copy, with its time.
     copy_heard: Option<(Presence, Time)>,
     pub(crate) restoring: Restoring,
@@ -78,7 +79,7 @@ impl Insider {
             next_admission: Time(0),
             misses: Vec::new(),
             is_listed_by_quorum: false,
-            copies: BTreeMap::new(),
+            copies: Latest::default(),
             copy_heard: None,
             restoring: Restoring::new(now),
             replacements: Replacements::default(),
