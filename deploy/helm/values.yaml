@@ -49,7 +49,7 @@ archive:
   # For a bucket: a Secret with the variables AWS_..., or a service account with a role.
   existingSecret: ""
   serviceAccountName: ""
-  # A PersistentVolumeClaim, in place of a bucket.
+  # A PersistentVolumeClaim, in place of a bucket. With ext4, 30 days need the inodes of 21 GiB.
   existingClaim: ""
   keep: 30d
   fullEvery: 1d

@@ -2,6 +2,7 @@
 
 mod buckets;
 mod encrypted;
+mod full_volume;
 mod later_users;
 mod leases;
 mod logged;

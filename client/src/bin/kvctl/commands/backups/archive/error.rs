@@ -103,6 +103,11 @@ impl ArchiveError {
         )
     }
 
+    /// Returns whether a write has found the volume full.
+    pub(super) fn lacks_space(&self) -> bool {
+        matches!(self, ArchiveError::Storage { source, .. } if super::storage::is_full(source))
+    }
+
     /// Returns whether an archiver must stop writing, for good or until another one has ended.
     pub(super) fn ends_writer(&self) -> bool {
         self.is_final() || matches!(self, ArchiveError::OtherWriter)

@@ -9,6 +9,7 @@
 mod backups;
 mod checks;
 mod forks;
+mod space;
 mod verdicts;
 
 use std::cell::{Cell, RefCell};
@@ -33,7 +34,7 @@ use super::error::{ArchiveError, failed};
 use super::files::read_identity;
 use super::format::{Claim, Folder, Header, Identity, Name, Segment, Trailer, encode_setbacks};
 use super::recorder::Recorder;
-use super::storage::Storage;
+use super::storage::{Storage, is_full};
 use crate::outcome::Trouble;
 use crate::output::escape::for_terminal;
 
@@ -134,6 +135,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
                 failed = self.copy_changes(recorder) => failed,
                 trouble = self.check_files() => Err(trouble),
                 never = self.take_backups() => match never {},
+                never = self.keep_expiring() => match never {},
                 never = self.report() => match never {},
             };
             if !matches!(trouble.specific(), Some(ArchiveError::OtherWriter)) {
@@ -210,7 +212,15 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         let end = self.usable_end(end).await?;
         self.check_end(&end)?;
         let End { catalog, last } = end;
-        self.claim().await?;
+        self.check_inodes(&catalog).await;
+        if let Err(trouble) = self.claim().await {
+            if !trouble.specific().is_some_and(ArchiveError::lacks_space) {
+                return Err(trouble);
+            }
+            self.tidy().await;
+            self.delete_old_files().await;
+            self.claim().await?;
+        }
         for (name, reason) in &catalog.problems.0 {
             say(&format!("{name} is unusable: {reason}"));
         }
@@ -360,11 +370,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             say(&format!(
                 "archiving the changes of cluster {cluster} after revision {revision}{keys}"
             ));
-            if let Err(error) = self.storage.tidy().await {
-                say(&format!(
-                    "cannot remove the unfinished files of the archive: {error}"
-                ));
-            }
+            self.tidy().await;
         }
         self.written.send_replace(Some(header));
         Ok(())
@@ -404,6 +410,11 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
                     true => Ok(()),
                     false => Err(ArchiveError::OtherWriter.into()),
                 }
+            }
+            // Until its first segment, no unfinished file is this archiver's own.
+            Err(error) if is_full(&error) && self.last_number().is_none() => {
+                self.tidy().await;
+                Err(failed("write", name)(error))
             }
             created => created.map_err(failed("write", name)),
         }

@@ -48,6 +48,11 @@ pub(super) trait Storage {
         Ok(())
     }
 
+    /// The number of further files that can be created; `None`: there is no such limit, or it is unknown.
+    async fn free_inodes(&self) -> Option<u64> {
+        None
+    }
+
     /// Creates a file; `AlreadyExists` if the name is taken.
     async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()>;
 
@@ -66,6 +71,14 @@ pub(super) trait Storage {
 
     /// Deletes files, if they exist.
     async fn delete(&self, folder: Folder, numbers: Vec<u64>) -> io::Result<()>;
+}
+
+/// Returns whether a volume is full, or a quota is used up.
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// A file that is being written.

@@ -5,6 +5,7 @@ mod damage;
 mod encrypted;
 mod fixture;
 mod forks;
+mod full_volume;
 mod losses;
 mod world;
 

@@ -1,7 +1,7 @@
-//! The full backups of an archiver, and the deletion of old files. Changes are copied meanwhile.
+//! The full backups of an archiver. Changes are copied meanwhile.
 
 use std::convert::Infallible;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::try_join;
@@ -9,30 +9,27 @@ use indicatif::HumanBytes;
 use raftkv_protocol::Revision;
 use raftkv_protocol::backup_file::{RecordReader, Title};
 use raftkv_tls::encryption::PublicKeys;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::{Archiver, microseconds, say};
-use crate::commands::backups::archive::catalog::expire;
 use crate::commands::backups::archive::cluster::Cluster;
 use crate::commands::backups::archive::error::{ArchiveError, failed};
 use crate::commands::backups::archive::format::{self, Folder, Header, Name, Trailer};
 use crate::commands::backups::archive::key_sets;
 use crate::commands::backups::archive::sealing::Place;
 use crate::commands::backups::archive::storage::{PART_BYTES, Storage, Upload};
-use crate::outcome::{Trouble, counted};
+use crate::outcome::Trouble;
 use crate::output::progress;
 
 /// Longest pause after a failed backup. Each attempt makes a node flush its memory.
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 /// Time between two requests for a backup while a part is uploaded. A node closes a backup after 60 s without one.
 const KEEP_OPEN_INTERVAL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 20_000 });
-/// Time between two searches for old files, unless a backup comes first.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
 
 impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     pub(super) async fn take_backups(&self) -> Infallible {
         let mut written = self.written.subscribe();
-        let (mut pause, mut expired_at) = (self.settings.interval, None::<Instant>);
+        let (mut pause, mut is_first) = (self.settings.interval, true);
         loop {
             written.changed().await.expect("the archiver owns the sender");
             let Some(last) = *written.borrow_and_update() else {
@@ -44,12 +41,12 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                 (backup.span, backup.seal) == (last.span, last.seal)
                     && backup.time_us.abs_diff(last.time_us) < every_us
             };
-            if expired_at.is_none() || !self.backup.get().is_some_and(is_recent) {
+            if std::mem::take(&mut is_first) || !self.backup.get().is_some_and(is_recent) {
                 self.list_keys().await;
             }
             if !self.backup.get().is_some_and(is_recent) {
                 match self.take_backup().await {
-                    Ok(()) => (pause, expired_at) = (self.settings.interval, None),
+                    Ok(()) => pause = self.settings.interval,
                     Err(trouble) => {
                         say(&format!(
                             "the full backup has failed: {trouble}; the next attempt is in {pause:?}"
@@ -59,11 +56,6 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                         written.mark_changed();
                     }
                 }
-            }
-            if expired_at.is_none_or(|at| at.elapsed() >= EXPIRY_INTERVAL) {
-                expired_at = Some(Instant::now());
-                let last = written.borrow().unwrap_or(last);
-                self.delete_old_files(&last).await;
             }
         }
     }
@@ -179,23 +171,6 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         loop {
             sleep(KEEP_OPEN_INTERVAL).await;
             self.cluster.keep_open(backup).await;
-        }
-    }
-
-    async fn delete_old_files(&self, last: &Header) {
-        let Some(keep) = self.settings.keep else { return };
-        // Both clocks must have passed the time, because one can be far ahead.
-        let local_us = microseconds(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
-        let keep_from_us = last.time_us.min(local_us).saturating_sub(microseconds(keep));
-        let present_us = last.time_us.max(local_us);
-        let expired = async { expire(self.storage, &self.setbacks().await?, keep_from_us, present_us).await };
-        match expired.await {
-            Ok(0) => {}
-            Ok(count) => say(&format!(
-                "deleted {} that no kept time needs",
-                counted(count, "file")
-            )),
-            Err(trouble) => say(&format!("old files remain for now: {trouble}")),
         }
     }
 }

@@ -9,10 +9,14 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use tempfile::NamedTempFile;
 
-use super::{Listed, PAGE_FILES, Storage, Upload};
+use super::{Listed, PAGE_FILES, Storage, Upload, is_full};
 use crate::commands::backups::archive::format::{Folder, Name, number_in};
+use crate::system::{self, Volume};
 
 const UNFINISHED: &str = "unfinished";
+
+/// Free space that exceeds each write by far, in bytes.
+const MUCH_FREE_BYTES: u64 = 64 << 20;
 
 /// The directory. Only its owner can read new files, because they contain the stored data.
 #[derive(Clone, Debug)]
@@ -89,6 +93,14 @@ impl Storage for Directory {
         blocking(move || fs::read_dir(folder)?.try_for_each(|entry| remove(&entry?.path()))).await
     }
 
+    async fn free_inodes(&self) -> Option<u64> {
+        let root = self.root.clone();
+        blocking(move || Ok(system::volume_of(&root)))
+            .await
+            .ok()??
+            .free_inodes
+    }
+
     async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()> {
         let mut file = self.upload(name).await?;
         file.push(bytes).await?;
@@ -108,7 +120,9 @@ impl Storage for Directory {
 
     async fn upload(&self, name: Name) -> io::Result<Unfinished> {
         let folder = self.root.join(UNFINISHED);
-        let file = blocking(move || NamedTempFile::new_in(folder)).await?;
+        let file =
+            blocking(move || NamedTempFile::new_in(&folder).map_err(|error| explain_full(&folder, error)))
+                .await?;
         Ok(Unfinished {
             file: Some(file),
             path: self.path(name),
@@ -196,8 +210,9 @@ impl Upload for Unfinished {
     async fn push(&mut self, part: Bytes) -> io::Result<()> {
         let mut file = self.take()?;
         let written = blocking(move || {
-            file.write_all(&part)?;
-            file.as_file().sync_data().map(|()| file)
+            let written = file.write_all(&part).and_then(|()| file.as_file().sync_data());
+            written.map_err(|error| explain_full(file.path(), error))?;
+            Ok(file)
         });
         self.file = Some(written.await?);
         Ok(())
@@ -237,6 +252,20 @@ fn unless(harmless: ErrorKind, error: io::Error) -> io::Result<()> {
 
 fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path).or_else(|error| unless(ErrorKind::NotFound, error))
+}
+
+/// Explains a lack of space on a volume that has much of it.
+fn explain_full(path: &Path, error: io::Error) -> io::Error {
+    match is_full(&error).then(|| system::volume_of(path)).flatten() {
+        Some(Volume { free_bytes, .. }) if free_bytes >= MUCH_FREE_BYTES => {
+            let problem = format!(
+                "{error}, although the volume has {} MiB free: check its inodes (df -i), quotas and thin pool",
+                free_bytes >> 20
+            );
+            io::Error::new(error.kind(), problem)
+        }
+        _ => error,
+    }
 }
 
 /// Gives one kind to the errors by which a disk or a file system reports damage.

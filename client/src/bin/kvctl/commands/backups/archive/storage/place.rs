@@ -39,6 +39,13 @@ impl Storage for Place {
         }
     }
 
+    async fn free_inodes(&self) -> Option<u64> {
+        match self {
+            Place::Directory(directory) => directory.free_inodes().await,
+            Place::Bucket(bucket) => bucket.free_inodes().await,
+        }
+    }
+
     async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()> {
         match self {
             Place::Directory(directory) => directory.create(name, bytes).await,

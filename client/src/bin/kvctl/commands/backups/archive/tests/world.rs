@@ -65,6 +65,8 @@ pub(super) struct Memory {
     pub(super) holds_uploads: Rc<Cell<bool>>,
     /// A file, and the number of its next reads that are refused.
     pub(super) withheld: Rc<Cell<Option<(Name, u32)>>>,
+    /// The number of files from which all writes fail.
+    pub(super) max_files: Rc<Cell<Option<usize>>>,
 }
 
 impl Memory {
@@ -77,6 +79,7 @@ impl Memory {
             refuses_listings: Rc::default(),
             holds_uploads: Rc::default(),
             withheld: Rc::default(),
+            max_files: Rc::default(),
         }
     }
 
@@ -93,6 +96,13 @@ impl Storage for Memory {
 
     async fn create(&self, name: Name, bytes: Bytes) -> io::Result<()> {
         self.step().await?;
+        if self
+            .max_files
+            .get()
+            .is_some_and(|max| self.files.borrow().len() >= max)
+        {
+            return Err(ErrorKind::StorageFull.into());
+        }
         if !self.overwrites && self.files.borrow().contains_key(&name) {
             return Err(ErrorKind::AlreadyExists.into());
         }
