@@ -3,6 +3,8 @@
 //! etcd sends what the member has, without asking the others, and its runbooks rely on that after the loss of a
 //! majority. This node does so only if no leader confirms its state.
 
+mod allowance;
+
 use std::collections::BTreeMap;
 use std::io::{self, BufWriter, Write};
 use std::time::Duration;
@@ -19,8 +21,11 @@ use raftkv_protocol::{
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
+use self::allowance::Allowance;
 use super::session::Session;
 use super::{CLUSTER_VERSION, Result, errors, last_deletes, records};
+use crate::disk::is_full;
+use crate::logging::BoundedLines;
 use crate::replica::place_after_history;
 use crate::runtime::Scratch;
 use crate::store::snapshot::Contents;
@@ -30,6 +35,11 @@ const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Maximum size of the data in a response.
 const BLOB_BYTES: usize = 256 << 10;
+
+/// Maximum size of a record in the sorted copy, apart from its key and its value.
+const RECORD_BYTES: usize = 64;
+
+static LINES: BoundedLines = BoundedLines::new("snapshots that have failed");
 
 pub(super) fn stream(session: Session, _: Empty) -> impl Stream<Item = Result<SnapshotResponse>> {
     let begin = async move {
@@ -62,18 +72,35 @@ pub(super) fn stream(session: Session, _: Empty) -> impl Stream<Item = Result<Sn
 }
 
 async fn read_backup(session: &Session) -> Result<Conversion> {
-    let (BackupPiece { mut next, .. }, version) = begin_backup(session).await?;
     let scratch = session.service.settings.scratch.clone();
-    let mut conversion = blocking(move || Conversion::new(scratch, version)).await?;
+    let disk = session
+        .service
+        .statistics()
+        .await?
+        .node
+        .formed
+        .map(|formed| formed.disk);
+    let allowance = Allowance::new(scratch.clone(), disk);
+    let mut conversion = blocking(move || Conversion::new(scratch, allowance)).await?;
+    let (BackupPiece { mut next, .. }, version) = begin_backup(session).await?;
+    conversion.version = version;
     while let Some(place) = next {
+        // The last piece closes the backup.
+        let close = || piece(session, BackupRequest::Continue(place_after_history(&place)));
         if conversion.contents.is_complete() {
-            // The last piece closes the backup.
-            piece(session, BackupRequest::Continue(place_after_history(&place))).await?;
+            close().await?;
             break;
         }
-        let piece = piece(session, BackupRequest::Continue(place)).await?;
-        next = piece.next;
-        conversion = blocking(move || conversion.add(piece.bytes).map(|()| conversion)).await?;
+        let read = piece(session, BackupRequest::Continue(place.clone())).await?;
+        next = read.next;
+        conversion = match blocking(move || conversion.add(read.bytes).map(|()| conversion)).await {
+            Ok(conversion) => conversion,
+            // An open backup would keep files, and one of the node's few places for backups.
+            Err(status) => {
+                drop(close().await);
+                return Err(status);
+            }
+        };
     }
     Ok(conversion)
 }
@@ -120,14 +147,26 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     done.map_err(|error| failed(&error))
 }
 
+/// These causes last, so the code must not be `Unavailable`, after which `etcdctl` repeats the call without end.
 fn failed(error: &io::Error) -> raftkv_etcd::Status {
-    let message = format!("this node cannot prepare a snapshot: {error}; use another node");
-    errors::own(Code::Unavailable, &message)
+    let message = format!(
+        "this node cannot prepare a snapshot: {error}; use another node, or `kvctl backup`, which needs no temporary file"
+    );
+    if error.kind() != io::ErrorKind::BrokenPipe && LINES.admits(()) {
+        tracing::warn!("{message}");
+    }
+    let code = if is_full(error) {
+        Code::ResourceExhausted
+    } else {
+        Code::Internal
+    };
+    errors::own(code, &message)
 }
 
 /// A backup that is being converted.
 struct Conversion {
     scratch: Scratch,
+    allowance: Allowance,
     version: String,
     contents: Contents,
     records: SnapshotRecords,
@@ -137,29 +176,38 @@ struct Conversion {
 }
 
 impl Conversion {
-    fn new(scratch: Scratch, version: String) -> io::Result<Conversion> {
+    fn new(scratch: Scratch, allowance: Allowance) -> io::Result<Conversion> {
         Ok(Conversion {
             records: SnapshotRecords::new(scratch.create()?),
+            allowance,
             scratch,
-            version,
+            version: String::new(),
             contents: Contents::default(),
             invented: BTreeMap::new(),
         })
     }
 
     fn add(&mut self, part: Bytes) -> io::Result<()> {
-        self.scratch.check_room()?;
-        for (key, stored) in self.contents.read(part).map_err(io::Error::other)? {
+        let stored = self.contents.read(part).map_err(io::Error::other)?;
+        let records = Vec::from_iter(stored.into_iter().map(|(key, stored)| {
             let record = stored.record().expect("a flushed record is complete");
-            let invented = stored.deadline_us.map(|deadline_us| {
+            (key, record, stored.deadline_us)
+        }));
+        let sizes = records
+            .iter()
+            .map(|(key, record, _)| key.len() + record.value.len() + RECORD_BYTES);
+        self.allowance.take(sizes.sum::<usize>() as u64)?;
+        for (key, record, deadline_us) in records {
+            let invented = deadline_us.map(|deadline_us| {
                 let lease = self.invented.entry(deadline_us.div_ceil(1_000_000));
                 *lease.or_insert_with(|| LeaseId(fastrand::u64(1..1 << 63)))
             });
             let kv = records::key_value(native::KeyValue { key, record });
-            self.records.add(&KeyValue {
+            let added = self.records.add(&KeyValue {
                 lease: invented.map_or(kv.lease, |id| id.0.cast_signed()),
                 ..kv
-            })?;
+            });
+            added.map_err(|error| self.scratch.explain(error))?;
         }
         Ok(())
     }

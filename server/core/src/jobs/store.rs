@@ -6,6 +6,7 @@ use raftkv_raft::simulation::mutant;
 
 use super::Incident;
 use crate::cold_files::check_and_locate;
+use crate::disk::{Disk, other_limit};
 use crate::internal::Input;
 use crate::life::Directory;
 use crate::log::LogReader;
@@ -51,9 +52,14 @@ impl<D: Directory> StoreFiles<D> {
         if !error.only_lacks_space() || mutant("full_disk_ends_a_flush") {
             return Err(error);
         }
-        tracing::warn!(
-            "the disk is full, so a flush waits, and older history gives way; no write is lost. Free disk space, or enlarge the volume"
-        );
+        match self.disk.free_bytes().ok().and_then(other_limit) {
+            Some(cause) => tracing::warn!(
+                "{cause}. Meanwhile a flush waits, and older history gives way; no write is lost"
+            ),
+            None => tracing::warn!(
+                "the disk is full, so a flush waits, and older history gives way; no write is lost. Free disk space, or enlarge the volume"
+            ),
+        }
         Ok(Input::FlushLacksSpace {
             store: self.number,
             widest_trim: self.history.widest_trim(),

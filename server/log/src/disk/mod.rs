@@ -40,6 +40,24 @@ pub fn is_full(error: &io::Error) -> bool {
     )
 }
 
+/// Advice after a write that has failed for lack of space although the volume has enough.
+#[doc(hidden)]
+pub const OTHER_LIMITS: &str = "Check the inodes of the volume (df -i), its quotas, and its thin pool";
+
+/// Explains a write that has failed for lack of space; `None`: so little is free that this is the likely cause.
+#[doc(hidden)]
+pub fn other_limit(free_bytes: u64) -> Option<String> {
+    const MUCH_FREE_BYTES: u64 = 64 << 20;
+    let free = match free_bytes {
+        ..MUCH_FREE_BYTES => return None,
+        u64::MAX => "the volume reports no limit".to_owned(),
+        _ => format!("{} MiB are free", free_bytes >> 20),
+    };
+    Some(format!(
+        "a write has failed for lack of space although {free}. {OTHER_LIMITS}"
+    ))
+}
+
 /// A directory of files without subdirectories, one for each data directory. File names have no separators.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// An open file.

@@ -402,7 +402,7 @@ impl<D: Disk> Log<D> {
             &self.spares,
             &mut lead,
             sizes,
-            &mut self.patience.pauses(),
+            &mut self.patience.pauses(&self.disk),
         )?;
         self.made = Some(made::note(&self.disk, header.number)?);
         self.next_batch = lead.next_batch();

@@ -16,7 +16,7 @@ use raftkv_raft::{Entry, EntryId, Index, Install, Write, WriteNumber};
 use super::append::Log;
 use super::error::LogError;
 use super::spare::SparePool;
-use crate::disk::Disk;
+use crate::disk::{Disk, other_limit};
 
 /// Idle time after which the last batch gets its proof.
 const MARK_AFTER: Duration = Duration::from_millis(50);
@@ -34,16 +34,19 @@ pub(super) struct Patience(Weak<()>);
 
 impl Patience {
     /// A function that pauses before another attempt, or returns `false`.
-    pub(super) fn pauses(&self) -> impl FnMut() -> bool {
+    pub(super) fn pauses(&self, disk: &impl Disk) -> impl FnMut() -> bool {
         let mut is_first = true;
         move || {
             if self.0.strong_count() == 0 {
                 return false;
             }
             if std::mem::take(&mut is_first) {
-                tracing::warn!(
-                    "the disk is full, so the log waits; nothing is lost. Free disk space, or enlarge the volume"
-                );
+                match disk.free_bytes().ok().and_then(other_limit) {
+                    Some(cause) => tracing::warn!("{cause}. Meanwhile the log waits; nothing is lost"),
+                    None => tracing::warn!(
+                        "the disk is full, so the log waits; nothing is lost. Free disk space, or enlarge the volume"
+                    ),
+                }
             }
             std::thread::sleep(FULL_DISK_PAUSE);
             true

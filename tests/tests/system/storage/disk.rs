@@ -1,8 +1,10 @@
 //! Tests with a full disk: a small file system in memory, if this machine lets a test mount one.
 
 mod deletes;
+mod etcd_snapshots;
 mod followers;
 mod giving_way;
+mod inodes;
 mod snapshots;
 mod states;
 mod taken;

@@ -28,6 +28,7 @@ use raftkv_raft::Time;
 
 pub(crate) use self::limits::{LEAST_DELETED_BYTES, deleted_bytes};
 pub(crate) use self::voters::{Lack, Voters};
+use crate::disk::other_limit;
 
 /// Free space on the disk of the data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,8 +325,20 @@ impl Space {
         self.appended_bytes = self.appended_bytes.saturating_add(bytes);
     }
 
+    /// The cause of a failed flush, if the free space was enough before that attempt, and still is.
+    fn other_limit(&self) -> Option<String> {
+        let free_bytes = self.facts.free_bytes.min(self.postponed?.free_bytes);
+        other_limit(free_bytes).filter(|_| free_bytes >= self.facts.needed_bytes(State::Normal))
+    }
+
     /// Describes the state for an operator; `None`: it is normal.
     pub(crate) fn explanation(&self) -> Option<String> {
+        if let Some(cause) = self.other_limit() {
+            return Some(format!(
+                "{cause}. This node has stopped storing new entries, does not lead, and answers only stale \
+                 reads. No acknowledged write is lost; the node keeps voting, and continues by itself"
+            ));
+        }
         let (free, enough) = (self.facts.free_bytes >> 20, self.enough_bytes().div_ceil(1 << 20));
         match self.state {
             State::Normal => None,
@@ -430,6 +443,26 @@ mod tests {
         assert!(space.is_full() && space.is_at_floor());
         space.end_flush();
         assert!(space.may_flush() && !space.is_low());
+    }
+
+    #[test]
+    fn a_failed_flush_blames_other_limits_only_if_much_space_is_free() {
+        let names_inodes = |before_mib: u64, after_mib: u64| {
+            let mut space = Space::new(100 << 20);
+            measure(&mut space, before_mib << 20);
+            space.postpone_flush(Time(0));
+            measure(&mut space, after_mib << 20);
+            let explanation = space.explanation().expect("it is full");
+            assert_ne!(
+                explanation.contains("inodes"),
+                explanation.contains("disk is full")
+            );
+            explanation.contains("inodes")
+        };
+        assert!(names_inodes(443, 443));
+        assert!(!names_inodes(99, 99), "it is below the reserve");
+        assert!(!names_inodes(443, 1), "another program has been fast");
+        assert!(!names_inodes(1, 443), "space has just been freed");
     }
 
     #[test]

@@ -168,12 +168,13 @@ impl Waits {
     pub(crate) fn explanation(&self, now: Time) -> Option<String> {
         let (work, since) = self.stuck(now)?;
         let (name, seconds) = (work.name(), now.since(since).as_secs());
-        let sender = match work {
+        let more = match work {
             Work::Apply | Work::Scan => ", and look for an expensive request with kvctl top",
+            Work::LogWrite => ", and whether the volume has run out of space, inodes or quota",
             _ => "",
         };
         Some(format!(
-            "{name} has been in progress for {seconds} s, so check its disk{sender}"
+            "{name} has been in progress for {seconds} s, so check its disk{more}"
         ))
     }
 }

@@ -31,8 +31,8 @@ const COMPLETE_FOR: Duration = Duration::from_secs(60);
 /// much sooner.
 const YIELDS_AFTER: Duration = Duration::from_secs(5);
 
-const NO_SPACE_TO_FLUSH: &str = "a backup begins with a flush, and this node's disk has no space for that: free disk space, or \
-    copy the keys with `kvctl export --consistency stale`";
+const NO_SPACE_TO_FLUSH: &str = "a backup begins with a flush, and this node's disk has no space for that: see \
+    `kvctl status`, or copy the keys with `kvctl export --consistency stale`";
 
 /// All backups that this node serves.
 #[derive(Debug, Default)]

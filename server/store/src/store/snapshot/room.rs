@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, OTHER_LIMITS};
 use crate::store::StoreError;
 
 /// Free space on `disk`; the maximum if it cannot be measured. A write then finds out.
@@ -48,10 +48,14 @@ impl fmt::Display for Shortage {
             Some(size_bytes) => write!(f, "up to {} MiB", size_bytes.div_ceil(1 << 20))?,
             None => f.write_str("up to the size of the leader's data")?,
         }
+        let spare_bytes = self.free_bytes.saturating_sub(self.reserve_bytes);
+        let advice = match self.size_bytes.is_some_and(|size_bytes| size_bytes < spare_bytes) {
+            true => OTHER_LIMITS,
+            false => "Free disk space or raise the quota",
+        };
         write!(
             f,
-            " besides the reserve of {} MiB. Free disk space or raise the quota; the node keeps voting, and \
-             continues by itself",
+            " besides the reserve of {} MiB. {advice}; the node keeps voting, and continues by itself",
             self.reserve_bytes >> 20
         )
     }
