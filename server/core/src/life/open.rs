@@ -141,6 +141,7 @@ pub(super) fn whole<D: Directory>(
         );
     }
     let (restored_log, log) = recovered.map(RestoredLog::of).unzip();
+    found.log_extents = log.as_ref().map(Log::extents).unwrap_or_default();
     let restored = restored_log.map(|log| Restored {
         log,
         store,

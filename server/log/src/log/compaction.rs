@@ -6,13 +6,20 @@ use raftkv_raft::{EntryId, HardState, Index};
 use super::append::Log;
 use super::error::LogError;
 use super::format::{Follows, Origin, SegmentHeader};
-use super::index::EntryIndex;
+use super::index::{EntryIndex, Extent};
 use super::names;
 use super::outline::Outline;
 use super::recovery::Recovered;
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
+    /// The disk space of all entries, in ascending parts. It tells how much a compaction would free. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn extents(&self) -> Vec<Extent> {
+        self.index.read(|index| index.extents(self.segments[0]))
+    }
+
     /// Removes the segments that contain only entries before `keep_from`, and keeps their files as spares
     /// while there is enough disk space. The caller must have durable state that covers the removed entries.
     /// Durable on return.

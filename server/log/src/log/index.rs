@@ -24,6 +24,18 @@ pub(super) struct Stretch {
     pub(super) last: Index,
 }
 
+/// The disk space of some consecutive entries. The type is unstable.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Extent {
+    /// The last of the entries.
+    pub last: Index,
+    /// Size of their batches, in bytes.
+    pub bytes: u64,
+    /// Number of files that the log has begun since the previous extent.
+    pub files: u64,
+}
+
 /// Position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
@@ -120,6 +132,17 @@ impl EntryIndex {
         while self.stretches.front().is_some_and(|head| head.segment < segment) {
             self.stretches.pop_front();
         }
+    }
+
+    /// The sizes of all stretches, in a log that begins with the segment `oldest`.
+    pub(super) fn extents(&self, oldest: u64) -> Vec<Extent> {
+        let mut uncounted = oldest;
+        let extent = |stretch: &Stretch| Extent {
+            last: stretch.last,
+            bytes: stretch.end - stretch.offset,
+            files: stretch.segment + 1 - std::mem::replace(&mut uncounted, stretch.segment + 1),
+        };
+        self.stretches.iter().map(extent).collect()
     }
 
     /// First entry that can be read from `segment` or a later one.

@@ -47,6 +47,8 @@ pub use discard::discard;
 pub use error::LogError;
 #[doc(hidden)]
 pub use format::BLOCK_BYTES;
+#[doc(hidden)]
+pub use index::Extent;
 pub use names::is_segment;
 #[doc(hidden)]
 pub use names::{is_unfinished, owns};

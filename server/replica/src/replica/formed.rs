@@ -88,6 +88,7 @@ use super::writing::backlog::{Backlog, Delays};
 use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
 use super::{FormedStatistics, LogEvent, Origin, Restored, ScrubStatus, Warning};
+use crate::log::Extent;
 use crate::replica::{Input, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
@@ -165,6 +166,11 @@ impl Formed {
             unapplied: VecDeque::new(),
             core,
         })
+    }
+
+    /// Counts the log that earlier processes have written.
+    pub(super) fn log_found(&mut self, extents: Vec<Extent>) {
+        self.flushes.log_found(&self.core, extents);
     }
 
     fn handle_message(&mut self, now: Time, message: NodeMessage, out: &mut Outbox) {
@@ -379,7 +385,7 @@ impl Formed {
         self.backups.end(&self.core, (ErrorCode::NotServing, why), out);
     }
 
-    /// Frees flushed memtables while memory is over its limit.
+    /// Frees flushed memtables while they are too large or too many.
     fn release_flushed(&mut self, out: &mut Outbox) {
         let released = match self.idle.frees_memtables(&self.core) {
             true => self.core.store.release_while_idle(),

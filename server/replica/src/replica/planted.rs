@@ -292,6 +292,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a range that a scan found empty counts as empty although one of its keys was put since",
     ),
     (
+        "empty_ranges_split_without_a_limit",
+        "each put into a polled queue adds a known empty range, so puts get slower with the backlog (R140)",
+    ),
+    (
+        "small_memtables_pile_up",
+        "flushed memtables stay until their bytes exceed the budget, so reads get slower with each flush (R140)",
+    ),
+    (
+        "log_before_a_restart_not_counted",
+        "a node that restarts before it has written a whole tail never cuts its log (R140)",
+    ),
+    (
         "old_lookup_believed",
         "the result of a lookup is used although a newer memtable was freed since",
     ),

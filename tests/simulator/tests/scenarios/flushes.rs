@@ -341,3 +341,49 @@ fn a_follower_reads_nothing_from_disk_for_a_transaction_that_only_reads() {
     );
     cluster.run_until("equal states", hashes_agree);
 }
+
+/// Restarts a single node `runs` times, and lets each process `work`. Returns the most entries that its log had at a start.
+fn longest_log(retention: RetentionConfig, runs: usize, work: impl Fn(&mut Cluster)) -> u64 {
+    let node = NodeConfig {
+        retention: RetentionConfig {
+            log_tail_entries: 999,
+            ..retention
+        },
+        ..config(1, &[1])
+    };
+    let mut cluster = Cluster::ready_with(vec![node], 7);
+    let run = |_| {
+        work(&mut cluster);
+        cluster.kill(0);
+        cluster.start(0);
+        cluster.run_until("the node is ready", Cluster::all_ready);
+        let raft = cluster.node(0).raft().unwrap();
+        raft.last().index.distance_from(raft.base().index)
+    };
+    (0..runs).map(run).max().unwrap()
+}
+
+/// Each process writes ten small entries, which is far less than a tail, and flushes them.
+#[test]
+fn r140_a_node_that_restarts_often_cuts_its_log() {
+    let retention = RetentionConfig {
+        freeze_age: Duration::from_secs(1),
+        log_tail_bytes: 40 * 4096,
+        ..RetentionConfig::default()
+    };
+    let entries = longest_log(retention, 20, |cluster| {
+        (0..10).for_each(|_| assert!(cluster.call(0, put("key", "value")).outcome.is_ok()));
+        cluster.run_for(Duration::from_secs(2));
+    });
+    // An entry takes one block or two, and the tail stays for lagging followers.
+    assert!((20..=45).contains(&entries), "{entries} entries");
+}
+
+/// Each process adds a file with the entry of its election, and ends before its memtable is old enough for a flush.
+#[test]
+fn r140_a_node_whose_runs_are_too_short_for_a_flush_cuts_its_log() {
+    let entries = longest_log(RetentionConfig::default(), 300, |cluster| {
+        cluster.run_for(Duration::from_secs(1))
+    });
+    assert!(entries <= 140, "{entries} entries");
+}

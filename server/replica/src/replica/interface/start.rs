@@ -4,7 +4,7 @@ use raftkv_protocol::Revision;
 use raftkv_raft::{RestoreError, Time};
 
 use super::{Phase, Replica};
-use crate::log::LogDamage;
+use crate::log::{Extent, LogDamage};
 use crate::replica::formed::Formed;
 use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::peers::standing::member::ignored_flags;
@@ -35,7 +35,7 @@ pub struct Start {
     pub now: Time,
 }
 
-/// Traces of restores and damage in a data directory. The default describes an ordinary one.
+/// The size of the log in a data directory, and traces of restores and damage. The default describes a new directory.
 #[derive(Clone, Debug, Default)]
 pub struct Found {
     /// The restore or recovery that has created it.
@@ -52,6 +52,8 @@ pub struct Found {
     pub discarded_log: Option<LogDamage>,
     /// The cause for which the start has discarded history, and the oldest revision that remains.
     pub discarded_history: Option<(String, Revision)>,
+    /// The sizes of the parts of the log.
+    pub log_extents: Vec<Extent>,
 }
 
 impl Replica {
@@ -63,7 +65,7 @@ impl Replica {
         let Start {
             settings,
             restored,
-            found,
+            mut found,
             seed,
             now,
         } = start;
@@ -78,6 +80,7 @@ impl Replica {
             Some(restored) => {
                 let mut formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
                 formed.core.promises.restart();
+                formed.log_found(std::mem::take(&mut found.log_extents));
                 log_restart(&formed.core, &mut out);
                 Phase::Formed(Box::new(formed))
             }

@@ -18,7 +18,6 @@
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use raftkv_protocol::{CheckedCommand, Command, Revision, decode_command};
@@ -30,7 +29,8 @@ use super::history_age::HistoryAge;
 use super::history_count::HistoryCount;
 use super::history_limits::{oldest_within_bytes, oldest_within_limits};
 use super::last_trim::LastTrim;
-use crate::log::BLOCK_BYTES;
+use super::log_tail::{LogTail, Need};
+use crate::log::{BLOCK_BYTES, Extent};
 use crate::replica::Output;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
@@ -42,30 +42,6 @@ use crate::store::{ImmutableMemtable, MemtableNumber, StoreNumber};
 /// Maximum size of the events that neither the memtable nor the log counts. An update that keeps a value is a small entry,
 /// and replaces a record of the same size, but its event has the whole value.
 const MOST_ADDED_EVENT_BYTES: u64 = 8 << 20;
-
-/// Approximate number of points at which the retained part of the log can be cut.
-const MARKS_A_TAIL: u64 = 16;
-
-/// Amount of log retained for a follower that is catching up, as a multiple of the usual amount. Sending a
-/// snapshot of a large state can take longer than a busy log needs to grow by the usual amount. If the
-/// entries after the snapshot were gone when it arrives, the follower would need another snapshot, forever.
-const CATCH_UP_TAILS: u64 = 16;
-
-/// Bytes that each write counts besides its entries. A write takes at least a block of 4096 bytes in the log
-/// files, and a quarter of that is counted. With small writes the files take up to four times the configured
-/// size, and still reach back for about a minute.
-const TAIL_BYTES_A_WRITE: u64 = 1024;
-
-/// Part of the log that a follower needs to catch up.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Need {
-    /// First entry that the follower needs.
-    pub(crate) from: Index,
-    /// Size of the snapshot that was sent to the follower, in bytes. The same amount of log is retained for
-    /// it, if that is more than `CATCH_UP_TAILS` allow. Then one snapshot suffices wherever it is sent faster
-    /// than the log grows, and the log takes no more space than the state.
-    pub(crate) snapshot_bytes: u64,
-}
 
 #[derive(Debug)]
 enum Phase {
@@ -95,20 +71,17 @@ pub(crate) struct FlushCycle {
     /// Size of the values that the frozen memtable deletes.
     frozen_deleted_bytes: u64,
     last_trim: LastTrim,
-    /// Bytes of the entries applied since then, and since the process started.
+    /// Bytes of the entries applied since then.
     log_bytes: u64,
-    total_log_bytes: u64,
     /// Size of their events.
     event_bytes: u64,
     /// Bytes by which their large events exceed twice their size.
     added_event_bytes: u64,
     /// Number of log writes since then.
     log_writes: u64,
-    /// Points at which the log can be cut: an index, and the total bytes of entries up to it. Ascending.
-    marks: VecDeque<(Index, u64)>,
-    /// Last entry that was cut from the log, and the first entry that the log was last asked to keep.
+    tail: LogTail,
+    /// Last entry that was cut from the log.
     log_base: Index,
-    cut: Index,
     /// Oldest revision that history was last asked to keep.
     trimmed: Revision,
     /// Oldest revision to keep, as last proposed by this leader, and the term of the proposal. It is
@@ -134,13 +107,11 @@ impl FlushCycle {
             frozen_deleted_bytes: 0,
             last_trim: LastTrim::new(&core.store),
             log_bytes: 0,
-            total_log_bytes: 0,
             event_bytes: 0,
             added_event_bytes: 0,
             log_writes: 0,
-            marks: VecDeque::from([(applied, 0)]),
+            tail: LogTail::new((base, applied), Vec::new(), &core.config.retention),
             log_base: base,
-            cut: base.next(),
             trimmed: Revision(0),
             trim_proposed: None,
             history: None,
@@ -149,6 +120,12 @@ impl FlushCycle {
             count: HistoryCount(now),
             answers: AnswerLimits::default(),
         }
+    }
+
+    /// Counts the log that earlier processes have written. No entry may be applied yet.
+    pub(crate) fn log_found(&mut self, core: &Core, extents: Vec<Extent>) {
+        planted!("log_before_a_restart_not_counted" => return);
+        self.tail = LogTail::new((self.log_base, self.in_base), extents, &core.config.retention);
     }
 
     /// Measured flush rate, while a flush is in progress.
@@ -194,19 +171,13 @@ impl FlushCycle {
     /// Counts a write to the log.
     pub(crate) fn note_written(&mut self) {
         self.log_writes += 1;
-        self.total_log_bytes += TAIL_BYTES_A_WRITE;
+        self.tail.note_written();
     }
 
     pub(crate) fn note_applied(&mut self, index: Index, size_bytes: usize, retention: &RetentionConfig) {
         self.log_bytes += size_bytes as u64;
-        self.total_log_bytes += size_bytes as u64;
-        let is_far = self.marks.back().is_none_or(|(marked, bytes)| {
-            self.total_log_bytes - bytes > retention.log_tail_bytes / MARKS_A_TAIL
-                || index.distance_from(*marked) > retention.log_tail_entries / MARKS_A_TAIL
-        });
-        if is_far {
-            self.mark(index);
-        }
+        let replayed_writes = self.tail.note_applied(index, size_bytes as u64, retention);
+        self.log_writes = self.log_writes.saturating_add(replayed_writes);
     }
 
     /// Counts the events that go to history.
@@ -217,40 +188,6 @@ impl FlushCycle {
     /// Counts the events of an applied entry, as far as its own size does not account for them.
     pub(crate) fn note_events(&mut self, event_bytes: usize, entry_bytes: usize) {
         self.added_event_bytes += event_bytes.saturating_sub(2 * entry_bytes) as u64;
-    }
-
-    fn mark(&mut self, index: Index) {
-        if self.marks.back().is_none_or(|(marked, _)| *marked < index) {
-            self.marks.push_back((index, self.total_log_bytes));
-        }
-    }
-
-    /// Returns the first entry to keep in the log when the LSM store holds everything up to `flushed`. Kept
-    /// are a limited number of entries and bytes for lagging followers, and up to a multiple of that for
-    /// `needs`.
-    fn keep_from(&mut self, flushed: Index, needs: &[Need], retention: &RetentionConfig) -> Index {
-        let of_flushed = self.marks.iter().rev().find(|(index, _)| *index <= flushed);
-        let flushed_bytes = of_flushed.map_or(0, |(_, bytes)| *bytes);
-        let mut is_cut = false;
-        while let Some(&(index, bytes)) = self.marks.front() {
-            let lag_bytes = flushed_bytes.saturating_sub(bytes);
-            let is_within = |tails: u64| {
-                lag_bytes <= retention.log_tail_bytes.saturating_mul(tails)
-                    && flushed.distance_from(index) <= retention.log_tail_entries.saturating_mul(tails)
-            };
-            let next = self.marks.get(1).map_or(flushed, |(index, _)| *index);
-            let is_granted = |need: &Need| is_within(CATCH_UP_TAILS) || lag_bytes <= need.snapshot_bytes;
-            let is_needed = needs.iter().any(|need| need.from <= next && is_granted(need));
-            if is_within(1) || is_needed || index >= flushed {
-                break;
-            }
-            self.marks.pop_front();
-            is_cut = true;
-        }
-        if let (true, Some((index, _))) = (is_cut, self.marks.front()) {
-            self.cut = self.cut.max((*index).min(flushed).next());
-        }
-        self.cut
     }
 }
 
@@ -323,7 +260,7 @@ impl FlushCycle {
         self.log_bytes = 0;
         (self.event_bytes, self.added_event_bytes) = (0, 0);
         self.log_writes = 0;
-        self.mark(core.applied());
+        self.tail.mark(core.applied());
         self.seal(core, immutable, out);
         planted!("log_cut_before_the_flush" => out.push(Output::CutLog { keep_from: core.applied() }));
     }
@@ -521,7 +458,7 @@ impl FlushCycle {
         } else {
             (needs, core.config.retention)
         };
-        let keep_from = self.keep_from(flushed, needs, &retention);
+        let keep_from = self.tail.keep_from(flushed, needs, &retention);
         if keep_from > self.log_base.next() {
             out.push(Output::CutLog { keep_from });
         }

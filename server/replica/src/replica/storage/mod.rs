@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! flushes.rs         the flush cycle: freeze, sync, flush, cut the log, trim history
+//! log_tail.rs        how much of the log stays after a flush
 //! appends.rs         the leader's entries on a nearly full disk
 //! commit_writes.rs   the commit index, stored without entries
 //! history_limits.rs  how much history the leader keeps
@@ -23,3 +24,4 @@ mod history_count;
 pub(super) mod history_limits;
 pub(super) mod idle;
 pub(super) mod last_trim;
+pub(super) mod log_tail;

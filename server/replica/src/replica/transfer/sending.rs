@@ -15,7 +15,7 @@ use raftkv_raft::{self as raft, EntryId, Index, PeerProgress, ProgressState, Sen
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::translate::wire_entry_id;
-use crate::replica::storage::flushes::Need;
+use crate::replica::storage::log_tail::Need;
 use crate::replica::{LogEvent, Output, SnapshotNumber};
 use crate::store::snapshot::Position;
 

@@ -48,8 +48,8 @@ impl Store {
         whole.saturating_mul(1000) / (1000 + extra * share_per_mille)
     }
 
-    /// Drops flushed memtables while the memtables exceed their memory budget. Returns them, so that the
-    /// caller can free their memory where this does not delay other work.
+    /// Drops flushed memtables while they are too many, or the memtables exceed their memory budget. Returns them, so that
+    /// the caller can free their memory where this does not delay other work.
     pub fn release(&mut self) -> Vec<Arc<ImmutableMemtable>> {
         self.release_above(self.memtables_budget(2))
     }

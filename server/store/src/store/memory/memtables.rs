@@ -13,6 +13,10 @@ use crate::store::records::record::{MemtableNumber, Stored};
 use crate::store::tables::ChangedTables;
 use crate::store::tables::once::receipts::{ChangedReceipts, Receipt};
 
+/// Maximum number of flushed memtables that stay in memory for reads. Each read visits all of them, so their number
+/// needs a limit beside their bytes: a quiet node flushes a tiny one every five minutes.
+const MOST_FLUSHED: u64 = 4;
+
 /// An immutable memtable, together with everything else that its flush writes.
 #[derive(Debug)]
 pub struct ImmutableMemtable {
@@ -186,11 +190,11 @@ impl Memtables {
         self.flushed = Some(number);
     }
 
-    /// Drops flushed memtables, oldest first, while the memtables use more than `limit_bytes`. Returns them,
-    /// because freeing a large one takes time that the caller may want to spend elsewhere.
+    /// Drops flushed memtables, oldest first, while they are too many or all memtables use more than `limit_bytes`.
+    /// Returns them, because freeing a large one takes time that the caller may want to spend elsewhere.
     pub(in crate::store) fn release(&mut self, limit_bytes: u64) -> Vec<Arc<ImmutableMemtable>> {
         let mut released = Vec::new();
-        while self.size_bytes() > limit_bytes || mutant("memtable_dropped_before_its_flush") {
+        while self.exceed(limit_bytes) || mutant("memtable_dropped_before_its_flush") {
             let Some(oldest) = self.immutable.front() else {
                 break;
             };
@@ -203,6 +207,12 @@ impl Memtables {
             released.extend(self.immutable.pop_front());
         }
         released
+    }
+
+    fn exceed(&self, limit_bytes: u64) -> bool {
+        let count = |last: Option<MemtableNumber>| last.map_or(0, |number| number.0);
+        let are_too_many = count(self.flushed) > count(self.dropped) + MOST_FLUSHED;
+        self.size_bytes() > limit_bytes || (are_too_many && !mutant("small_memtables_pile_up"))
     }
 
     /// Number of immutable memtables that are not flushed yet, including the one being flushed.

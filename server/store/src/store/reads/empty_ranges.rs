@@ -9,7 +9,11 @@
 //! therefore records puts while scans are running, and each reported range is split at the keys put after the
 //! scanned state.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -50,7 +54,7 @@ impl EmptyRanges {
             mut range,
             mut passed,
         } = found;
-        if range.to.as_ref().is_some_and(|to| *to <= range.from) {
+        if has_no_keys(&range) {
             return;
         }
         let is_before = |known: &EmptyRange| known.range.to.as_ref().is_some_and(|to| *to < range.from);
@@ -69,24 +73,29 @@ impl EmptyRanges {
             return;
         }
         mark("empty range remembered");
+        self.replace(begin..end, [EmptyRange { range, passed }]);
+    }
+
+    /// Replaces the ranges at `places`, and keeps the limit. The weight of an evicted range is taken off all others. So
+    /// heavy ranges whose tombstones are long gone cannot keep new ones out for good.
+    fn replace(&mut self, places: Range<usize>, new: impl IntoIterator<Item = EmptyRange>) {
         let ranges = Arc::make_mut(&mut self.0);
-        ranges.splice(begin..end, [EmptyRange { range, passed }]);
-        if ranges.len() > MOST_RANGES {
-            let lightest = ranges.iter().enumerate().min_by_key(|(_, known)| known.passed);
-            if let Some((at, _)) = lightest {
-                ranges.remove(at);
-            }
+        ranges.splice(places, new);
+        if ranges.len() > MOST_RANGES
+            && let Some(lightest) = (0..ranges.len()).min_by_key(|at| ranges[*at].passed)
+        {
+            let evicted = ranges.remove(lightest);
+            ranges.iter_mut().for_each(|known| known.passed -= evicted.passed);
         }
     }
 
-    /// Splits the range that contains `key`, which is live now. All tombstones are counted in the part before
-    /// the key, because most queues grow at their end.
+    /// Splits the range that contains `key`, which is live now. The parts share its weight. If a half would be too light
+    /// to remember, the part before the key gets all of it, because most queues grow at their end.
     fn put(&mut self, key: &[u8]) {
         let Some(at) = self.place_of(key) else { return };
         planted!("empty_range_outlives_a_put" => return);
         mark("empty range split by a put");
-        let ranges = Arc::make_mut(&mut self.0);
-        let EmptyRange { range, passed } = ranges.remove(at);
+        let EmptyRange { range, passed } = self.0[at].clone();
         let before = KeyRange {
             from: range.from,
             to: Some(Bytes::copy_from_slice(key)),
@@ -95,11 +104,16 @@ impl EmptyRanges {
             from: key_after(key),
             to: range.to,
         };
-        for (range, passed) in [(after, passed / 2), (before, passed)] {
-            let is_empty = range.to.as_ref().is_some_and(|to| *to <= range.from);
-            if !is_empty && passed >= least_passed() {
-                ranges.insert(at, EmptyRange { range, passed });
+        planted!("empty_ranges_split_without_a_limit" => return planted::split(self, at, (before, after)));
+        let part = |range, passed| EmptyRange { range, passed };
+        let half = passed / 2;
+        match (has_no_keys(&before), has_no_keys(&after)) {
+            (true, true) => self.replace(at..at + 1, []),
+            (true, false) => self.replace(at..at + 1, [part(after, passed)]),
+            (false, false) if half >= least_passed() => {
+                self.replace(at..at + 1, [part(before, passed - half), part(after, half)]);
             }
+            (false, _) => self.replace(at..at + 1, [part(before, passed)]),
         }
     }
 
@@ -127,6 +141,10 @@ impl EmptyRanges {
             |one: &KeyRange, other: &KeyRange| other.to.as_ref().is_none_or(|to| one.from < *to);
         (begins_before(known, range) && begins_before(range, known)).then_some(known)
     }
+}
+
+fn has_no_keys(range: &KeyRange) -> bool {
+    range.to.as_ref().is_some_and(|to| *to <= range.from)
 }
 
 fn least_passed() -> u64 {
@@ -339,6 +357,40 @@ mod tests {
             reported(&known),
             [range("a\0", "b"), range("b\0", "c"), range("x", "")]
         );
+    }
+
+    /// A queue with random ids is polled, and then its consumer pauses.
+    #[test]
+    fn puts_neither_add_weight_nor_exceed_the_limit() {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let weight = |known: &EmptyRanges| known.0.iter().map(|known| known.passed).sum::<u64>();
+        let mut known = EmptyRanges::default();
+        for poll in 1..=60 {
+            let range = range("jobs/", "jobs0");
+            known.learn(EmptyRange { range, passed: 100 });
+            (0..100).for_each(|_| known.put(format!("jobs/{:016x}", rng.u64(..)).as_bytes()));
+            assert_eq!(weight(&known), poll * 100);
+        }
+        for _ in 0..5000 {
+            known.put(format!("jobs/{:016x}", rng.u64(..)).as_bytes());
+            assert!(known.0.len() <= MOST_RANGES, "{} ranges", known.0.len());
+        }
+    }
+
+    #[test]
+    fn heavy_old_ranges_do_not_keep_a_new_one_out_for_good() {
+        let mut known = EmptyRanges::default();
+        for number in 0..MOST_RANGES {
+            let range = range(&format!("old/{number:03}/"), &format!("old/{number:03}0"));
+            known.learn(EmptyRange { range, passed: 100 });
+        }
+        let is_remembered = |_: &u32| {
+            let range = range("jobs/", "jobs0");
+            known.learn(EmptyRange { range, passed: 10 });
+            known.place_of(b"jobs/1").is_some()
+        };
+        // By then its scans have passed more tombstones than an old range saves.
+        assert_eq!((1..=100).find(is_remembered), Some(11));
     }
 
     #[test]

@@ -90,3 +90,15 @@ fn answers_that_sessions_keep_count_in_every_memtable_that_holds_them() {
     let (held, _) = a.store.memtables_bytes();
     assert!(a.store.table_bytes() > held / 2, "the answers are most of it");
 }
+
+#[test]
+fn only_four_flushed_memtables_stay_however_small_they_are() {
+    let mut a = Applier::with_memtables(MEMTABLES_BYTES);
+    for flush in 1..=20 {
+        a.put(0, &format!("key{flush}"), None);
+        a.freeze();
+        a.flush_memtable();
+        assert_eq!(a.store.memtables.layers().len(), 1 + flush.min(4));
+    }
+    assert_eq!(a.keys().len(), 20);
+}

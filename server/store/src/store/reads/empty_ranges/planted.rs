@@ -1,0 +1,17 @@
+//! The wrong logic of the planted bugs in `empty_ranges.rs`.
+
+use std::sync::Arc;
+
+use super::{EmptyRange, EmptyRanges, has_no_keys, least_passed};
+use crate::store::history::KeyRange;
+
+/// Gives the parts one and a half times the weight of the whole, and evicts nothing.
+pub(super) fn split(known: &mut EmptyRanges, at: usize, (before, after): (KeyRange, KeyRange)) {
+    let ranges = Arc::make_mut(&mut known.0);
+    let passed = ranges.remove(at).passed;
+    for (range, passed) in [(after, passed / 2), (before, passed)] {
+        if !has_no_keys(&range) && passed >= least_passed() {
+            ranges.insert(at, EmptyRange { range, passed });
+        }
+    }
+}
