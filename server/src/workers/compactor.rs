@@ -27,6 +27,10 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// Interval at which replaced tables are deleted while readers still use some of them.
 const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The same while work waits for disk space, which the end of such a reader can give it. Ten times the duration of the
+/// last attempt is added.
+const RELEASE_INTERVAL_WITHOUT_ROOM: Duration = Duration::from_millis(100);
+
 /// State of the compaction thread.
 pub(super) struct Compactor {
     base: LsmBase,
@@ -78,6 +82,7 @@ impl Compactor {
     /// Compacts and frees what is possible now. Returns the time of the next attempt; `None`: after the next
     /// flush.
     fn work(&mut self, event_queue: &EventQueue) -> Result<Option<Instant>, StoreError> {
+        let (had_readers, work_began) = (!self.base.let_go()?, Instant::now());
         let values_at = match self.tend_values(event_queue) {
             Ok(ControlFlow::Continue(())) => None,
             Ok(ControlFlow::Break(())) | Err(StoreError::BaseFull { .. }) => {
@@ -105,7 +110,11 @@ impl Compactor {
         let retry_at = is_full.then(|| Instant::now() + RETRY_AFTER);
         // Without this, the space of tables that a listing or a backup still uses would remain occupied until
         // the next flush.
-        let release_at = (!self.base.let_go()?).then(|| Instant::now() + RELEASE_INTERVAL);
+        let has_readers = !self.base.let_go()?;
+        let release_at = match had_readers && (is_full || values_at.is_some()) {
+            true => Some(Instant::now() + RELEASE_INTERVAL_WITHOUT_ROOM + work_began.elapsed() * 10),
+            false => has_readers.then(|| Instant::now() + RELEASE_INTERVAL),
+        };
         Ok(retry_at
             .or(self.not_before)
             .into_iter()

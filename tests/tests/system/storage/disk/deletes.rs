@@ -9,7 +9,9 @@ use raftkv_harness::{
 
 use serde_json::json;
 
-use super::{LARGE_MIB, PATIENCE_SECONDS, WITH_RESERVE, assert_never_stopped, mount, node_with_reserve};
+use super::{
+    LARGE_MIB, PATIENCE_SECONDS, WITH_RESERVE, assert_never_stopped, mount, node_with_reserve, put_patiently,
+};
 
 const KEYS: usize = 80;
 const VALUE_BYTES: usize = 256 << 10;
@@ -318,4 +320,44 @@ fn one_delete_takes_up_to_64_mib_of_keys() {
         |key| json!({"delete": {"key": key}})
     ));
     assert_eq!(delete_all().body["deleted"], keys.len() - 1);
+}
+
+/// Each value file has keys of all five folders, so a delete frees its space only through a copy of the other values.
+#[test]
+fn a_delete_beside_a_backup_does_not_fill_a_low_disk() {
+    let Some((cluster, disk)) = node_with_reserve() else {
+        return;
+    };
+    let (node, value) = (cluster.node(0), incompressible(100_000));
+    let put = |key: &str| put_patiently(node, key, &value, Deadline::seconds(2));
+    let kvctl = cluster.kvctl();
+    let flush = || assert!(kvctl.output(&["backup", "-"], b"").status.success());
+    let keys = (0..).take_while(|number| put(&format!("{}/{number}", number % 5)).is_ok());
+    assert!(keys.count() > 300);
+    block_on(async {
+        let client = Client::builder().endpoints(cluster.endpoints()).build();
+        let mut backup = client.expect("a client").backup().await.expect("a backup");
+        // It is not read further for now, like that of a slow client.
+        backup.next().await.expect("its first part");
+        let free_mib = disk.free_mib();
+        for folder in 0..3 {
+            let reply = delete(&cluster.url(0, &format!("/v1/kv?prefix={folder}/")));
+            assert_eq!(reply.status, 200, "{}", reply.body);
+            // Each flush wakes the thread that would copy the values.
+            for _ in 0..10 {
+                assert_eq!(
+                    cluster.node(0).http().delete("none").expect("an answer").status,
+                    200
+                );
+                flush();
+                assert!(
+                    disk.free_mib() + 8 >= free_mib,
+                    "{} of {free_mib} MiB",
+                    disk.free_mib()
+                );
+            }
+        }
+        while backup.next().await.expect("the backup goes on").is_some() {}
+    });
+    wait_for("the space", Deadline::seconds(PATIENCE_SECONDS), || put("again"));
 }

@@ -32,7 +32,7 @@ const GARBAGE_ON_A_TIGHT_DISK: u64 = 16;
 const GARBAGE_OF_FREE_SPACE: u64 = 8;
 /// A disk is tight below this multiple of the reserve of compactions. That is twice the reserve for puts.
 const RESERVES: u64 = 8;
-/// A collection uses at most this fraction of the free space. It may use the reserve, because it frees more.
+/// A collection uses at most this fraction of the free space. It may use the reserve if it frees more; see [`chosen`].
 const OF_FREE_SPACE: u64 = 4;
 /// The same for one file that is mostly garbage. It may have been written when the disk had more space.
 const ONE_FILE_OF_FREE_SPACE: u64 = 2;
@@ -82,11 +82,13 @@ fn candidates<'f>(
     files
 }
 
-/// The first of `candidates` whose live values fill one file and fit on the disk.
+/// The first of `candidates` whose live values fill one file and fit on the disk. A file that `is_held` by a reader of an
+/// older version, such as a backup, stays on the disk after its collection. Its copy therefore gets nothing of the reserve.
 fn chosen<'f>(
     candidates: &[(u64, &'f FileState)],
     file_bytes: u64,
     space: Space,
+    is_held: impl Fn(u64) -> bool,
 ) -> Vec<(u64, &'f FileState)> {
     let mut chosen = Vec::new();
     let mut bytes = 0;
@@ -98,7 +100,8 @@ fn chosen<'f>(
         } else {
             OF_FREE_SPACE
         };
-        if with_it <= space.free / fraction && (with_it <= file_bytes || chosen.is_empty()) {
+        let usable = if is_held(number) { space.room } else { space.free };
+        if with_it <= usable / fraction && (with_it <= file_bytes || chosen.is_empty()) {
             chosen.push((number, state));
             bytes = with_it;
         }
@@ -179,6 +182,7 @@ impl LsmBase {
     }
 
     fn collect(&self, pace: &Pace) -> Result<Collection, StoreError> {
+        self.let_go()?;
         let held = self.newest();
         if held.value_files().is_empty() {
             return Ok(Collection::NotDue);
@@ -242,7 +246,9 @@ impl Copies {
         if candidates.is_empty() {
             return Ok(ControlFlow::Break(Collection::NotDue));
         }
-        let files = chosen(&candidates, directory.file_bytes, space);
+        // Each version that lists a file has one reference to it.
+        let is_held = |number| Arc::strong_count(&held.value_files()[&number].0) > 1;
+        let files = chosen(&candidates, directory.file_bytes, space, is_held);
         // A single file without garbage would be copied again and again.
         if files.len() < 2 && files.iter().all(|(_, state)| state.live_bytes == state.bytes) {
             return Ok(ControlFlow::Break(Collection::Postponed));
@@ -304,7 +310,7 @@ mod tests {
             ..FileState::default()
         };
         let states: Vec<FileState> = files.iter().map(state).collect();
-        let chosen = chosen(&candidates((0..).zip(&states), 800, space), 800, space);
+        let chosen = chosen(&candidates((0..).zip(&states), 800, space), 800, space, |_| false);
         chosen.into_iter().map(|(number, _)| number).collect()
     }
 

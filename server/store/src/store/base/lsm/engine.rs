@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use bytes::Bytes;
 use lsm_tree::compaction::{CompactionStrategy, Leveled};
-use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter};
+use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter, Table};
 
 use super::checksums;
 use super::commits::{Commits, Turn};
@@ -593,11 +593,29 @@ impl Shared {
                 return Ok(());
             }
             self.compaction_turn.end();
+            self.check_room_for_held(&inputs)?;
             if verifying::verify_all(&inputs, &mut |bytes| self.pacing.merged(bytes))?.is_break() {
                 // As in `compacting.rs`.
                 return Err(StoreError::BaseFull { action: "compacting" });
             }
             self.compaction_turn.begin()?;
+        }
+    }
+
+    /// Refuses to spend the reserve of puts on a copy of tables that a reader of an older version holds, such as a backup.
+    /// The merge would not free them.
+    fn check_room_for_held(&self, inputs: &[Table]) -> Result<(), StoreError> {
+        let held_bytes: u64 = {
+            let views = lock(&self.views);
+            let read = || views.older.iter().filter(|view| Arc::strong_count(view) > 1);
+            let is_held = |table: &&Table| read().any(|view| view.table(table.id()).is_some());
+            inputs.iter().filter(is_held).map(tables::file_bytes).sum()
+        };
+        let reserve_bytes = (self.compaction_reserve_bytes).saturating_mul(RESERVES_BESIDE_A_FLUSH);
+        let is_too_little = |free: u64| free.saturating_sub(reserve_bytes) < held_bytes;
+        match free_bytes(&self.directory).is_ok_and(is_too_little) {
+            true => Err(StoreError::BaseFull { action: "compacting" }),
+            false => Ok(()),
         }
     }
 

@@ -225,6 +225,24 @@ mod tests {
     }
 
     #[test]
+    fn tables_that_a_view_holds_are_not_copied_into_the_reserve() {
+        let directory = tempfile::tempdir().unwrap();
+        // The free space is half of the reserve of puts, and twice what compactions must leave.
+        let config = BaseConfig {
+            level_zero_tables: 100,
+            compaction_reserve_bytes: super::super::compacting::free_bytes(directory.path()).unwrap() / 2,
+            ..tiny()
+        };
+        let base = emptied(directory.path(), &config);
+        let backup = base.view().unwrap();
+        changes(&base, &BTreeMap::from([(key(0), None)])).unwrap();
+        let on: Arc<Pace> = Arc::new(|_| ControlFlow::Continue(()));
+        assert_eq!(base.compact_tombstones(&on).unwrap(), TombstoneCompaction::NoRoom);
+        drop(backup);
+        assert_eq!(base.compact_tombstones(&on).unwrap(), TombstoneCompaction::Done);
+    }
+
+    #[test]
     fn a_merge_is_due_and_fits_by_what_is_live() {
         let statistics = |rows, tombstones| RowStatistics {
             rows,

@@ -67,6 +67,24 @@ fn the_space_of_deleted_values_returns_when_no_view_needs_them() {
 }
 
 #[test]
+fn files_that_a_view_holds_are_not_copied_into_the_reserve() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = BaseConfig {
+        compaction_reserve_bytes: u64::MAX,
+        ..config()
+    };
+    let base = LsmBase::open(directory.path(), &config).unwrap();
+    write(&base, 0..400, |number| Some(random(number)));
+    let backup = base.view().unwrap();
+    write(&base, (0..400).filter(|number| number % 4 > 0), |_| None);
+    assert_eq!(collect(&base).unwrap(), Collection::Postponed);
+    assert_eq!(on_disk(directory.path()), 400);
+    drop(backup);
+    assert_eq!(collect(&base).unwrap(), Collection::Done);
+    assert_eq!(on_disk(directory.path()), 100);
+}
+
+#[test]
 fn changes_during_a_collection_take_precedence_over_its_copies() {
     // Replaces some of the values that are being copied, or deletes all of them.
     for deleted in [0..0, 0..1000] {
