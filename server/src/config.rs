@@ -347,6 +347,8 @@ impl Config {
                 cache_bytes: mebibytes(flags.storage.cache_mib),
             },
             base: BaseConfig {
+                block_cache_bytes: (mebibytes(flags.storage.cache_mib) / 2)
+                    .min(BaseConfig::default().block_cache_bytes),
                 index_bytes: mebibytes(flags.storage.cache_mib) * 2,
                 // The other three quarters remain for the log and flushes.
                 compaction_reserve_bytes: mebibytes(flags.storage.disk_reserve_mib) / 4,

@@ -171,8 +171,8 @@ pub struct StorageFlags {
     #[arg(long, value_name = "MIB", default_value_t = 192, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub overlay_mib: u64,
 
-    /// Memory for records read from disk, in MiB. Indexes of the data on disk use up to twice as much in
-    /// addition. With the default, an idle node frees the records.
+    /// Memory for records read from disk, in MiB. In addition, indexes of the data on disk use up to twice as
+    /// much, and its cached blocks half as much, up to 32 MiB. With the default, an idle node frees the records.
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub cache_mib: u64,
 
