@@ -3,6 +3,7 @@
 mod guards;
 mod leases;
 mod new_ids;
+mod unlogged;
 
 use raftkv_protocol::internal::BACKUP_ROLE;
 use raftkv_protocol::internal::{Part, decode_inner};

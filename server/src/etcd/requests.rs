@@ -17,7 +17,7 @@ use super::reply::Encoding;
 use super::session::{Session, Settings};
 use super::{Result, errors};
 use crate::metrics::CallCounts;
-use crate::runtime::{Reservation, STREAM_WINDOW_BYTES, Transfer};
+use crate::runtime::{Announced, Reservation, STREAM_WINDOW_BYTES, Transfer};
 
 /// Size by which a received message can exceed `--max-request-bytes`, as in etcd.
 const MESSAGE_OVERHEAD_BYTES: usize = 512 << 10;
@@ -80,6 +80,7 @@ pub(super) async fn discard_refused(request: &mut Request<RequestBody>, settings
 /// The body of a call.
 pub(super) struct Unread {
     body: RequestBody,
+    announced: Announced,
     encoding: Encoding,
     inflater: Inflater,
     calls: CallCounts,
@@ -94,6 +95,7 @@ impl Unread {
         request: Request<RequestBody>,
     ) -> Unread {
         Unread {
+            announced: Announced::by(request.headers()),
             encoding,
             inflater: Inflater {
                 is_used: gzip::is_used(request.headers()),
@@ -158,11 +160,18 @@ impl Unread {
     }
 
     async fn collect(&mut self, session: &Session) -> Result<Bytes> {
+        let limit = max_json_bytes(&session.service.settings);
+        if self.announced.exceeds(limit) {
+            if let (RequestBody::Http(body), false) = (&mut self.body, self.announced.awaits_continue) {
+                Box::pin(body.discard(limit)).await;
+            }
+            return Err(errors::TOO_LARGE);
+        }
         let (mut text, mut length) = (Ok(Vec::new()), 0);
         // A refused body is read to its end, because a client that still sends would miss the answer.
         while let Some(data) = self.data().await? {
             length += data.len();
-            if length > max_json_bytes(&session.service.settings) {
+            if length > limit {
                 return Err(errors::TOO_LARGE);
             }
             let Ok(kept) = &mut text else { continue };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Extension, Request as HttpRequest};
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use axum::response::Response;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -28,7 +28,7 @@ use crate::access::{AccessFile, Admitted, Grants, audit};
 use crate::config::{EtcdMetrics, LimitFlags};
 use crate::metrics::{self, HttpStatistics, RequestKind};
 use crate::permits::Permits;
-use crate::runtime::{AnswerLost, MemoryBudget, NodeHandle, Reservation, discard, within};
+use crate::runtime::{Announced, AnswerLost, MemoryBudget, NodeHandle, Reservation, discard, within};
 use crate::transport::PortTls;
 
 /// The context of the handlers.
@@ -215,15 +215,13 @@ impl Api {
     /// If the body is too large or incomplete, and if it is compressed or only a part of the value.
     pub(super) async fn read_body(&self, headers: &HeaderMap, mut body: Body) -> Result<Bytes, HttpError> {
         let limit = self.limits.request_bytes;
-        let length = headers.get(header::CONTENT_LENGTH);
-        let length: Option<usize> = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        let fits = match length.is_some_and(|length| length > limit) {
+        let announced = Announced::by(headers);
+        let fits = match announced.exceeds(limit) {
             true => Err(too_large(limit)),
             false => content::check(headers),
         };
         if let Err(refusal) = fits {
-            let waits_for_leave = headers.contains_key(header::EXPECT);
-            if !waits_for_leave {
+            if !announced.awaits_continue {
                 Box::pin(discard(&mut body, limit * DISCARDED_LIMITS)).await;
             }
             return Err(refusal);

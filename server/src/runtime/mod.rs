@@ -50,7 +50,7 @@ mod slow_log;
 mod stop;
 mod watch_set;
 
-pub(crate) use bodies::discard;
+pub(crate) use bodies::{Announced, discard};
 pub(crate) use futures::{boxed, when_woken, within};
 pub(crate) use gate::{SharedGate, Visit};
 pub(crate) use inbox::Inbox;

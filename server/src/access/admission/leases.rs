@@ -18,6 +18,7 @@ use super::super::limiter::Charge;
 use super::super::users::barrier;
 use super::guards::refuse_guard;
 use super::new_ids::refuse_drawn_id;
+use super::unlogged::UnloggedTxn;
 use super::{Grants, Right, decoded, decoded_inner};
 use crate::replica::NO_LEADER_FOR_CHANGE;
 
@@ -48,6 +49,8 @@ enum Purpose {
     CatchUp(Box<Admitted>),
     /// The request has this check, or none. The observer sees the response for the client.
     Observe(Option<Box<LeaseCheck>>, Observer),
+    /// The reads take the place of `request`, whose client has no login.
+    Read { txn: UnloggedTxn, request: Request },
     /// The client gets the state, without the keys that it may not see.
     Show,
     /// The request runs if the client may delete the keys.
@@ -139,6 +142,12 @@ impl Admitted {
             Some(grants) => grants,
         };
         let admitted = grants.admit(request.clone(), limits)?;
+        // Only a login is a right to add to the log. The check of the keys passes a command that touches none.
+        if let (None, Request::Write(command)) = (grants.owner, &request) {
+            let refusal = || grants.refusal("send this command, but only transactions that read public keys");
+            let (txn, first) = UnloggedTxn::begin(command).ok_or_else(refusal)?;
+            return Ok(Admitted::reading(grants, first, Purpose::Read { txn, request }));
+        }
         let (id, purpose) = match (&request, &admitted) {
             (Request::Lease(LeaseQuery::One(id)), _) => (*id, Purpose::Show),
             (Request::Write(asked), Request::Write(command)) => match decoded_inner(command.encoded())? {
@@ -173,6 +182,16 @@ impl Admitted {
         })
     }
 
+    /// One of the reads that serve a transaction outside the log.
+    fn reading(grants: &Arc<Grants>, request: Request, purpose: Purpose) -> Admitted {
+        let (guard, grants) = (Some(grants.guard().clone()), Some(Arc::clone(grants)));
+        Admitted {
+            check: Some(Box::new(LeaseCheck { grants, purpose })),
+            guard,
+            ..request.into()
+        }
+    }
+
     /// The request whose answer the client gets if all checks pass.
     pub(crate) fn last_request(&self) -> &Request {
         self.check
@@ -185,7 +204,9 @@ impl Admitted {
 impl LeaseCheck {
     fn last_request(&self) -> Option<&Request> {
         match &self.purpose {
-            Purpose::Revoke(request) | Purpose::Grant { named: request, .. } => Some(request),
+            Purpose::Revoke(request)
+            | Purpose::Grant { named: request, .. }
+            | Purpose::Read { request, .. } => Some(request),
             Purpose::CatchUp(admitted) => Some(admitted.last_request()),
             Purpose::Observe(check, _) => check.as_ref()?.last_request(),
             Purpose::Show => None,
@@ -193,7 +214,11 @@ impl LeaseCheck {
     }
 
     /// Takes the state of the lease. Returns the next request, or the response for the client.
-    pub(crate) fn next(self, mut response: Response) -> ControlFlow<Response, Admitted> {
+    pub(crate) fn next(mut self, mut response: Response) -> ControlFlow<Response, Admitted> {
+        if let (Purpose::Read { txn, .. }, Some(grants)) = (&mut self.purpose, &self.grants) {
+            let request = txn.next(response)?;
+            return ControlFlow::Continue(Admitted::reading(grants, request, self.purpose));
+        }
         if let Purpose::Observe(check, observer) = self.purpose {
             return observer.next(check, response);
         }
@@ -220,7 +245,9 @@ impl LeaseCheck {
         };
         let may_delete = |key: &[u8]| grants.check(Right::Write, &Keys::One(key)).is_ok();
         let next = match (self.purpose, state) {
-            (Purpose::CatchUp(_) | Purpose::Observe(..), _) => unreachable!("they need no state of a lease"),
+            (Purpose::CatchUp(_) | Purpose::Observe(..) | Purpose::Read { .. }, _) => {
+                unreachable!("they need no state of a lease")
+            }
             (Purpose::Show, state) => {
                 if let Some(state) = state {
                     state

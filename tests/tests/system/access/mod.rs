@@ -11,6 +11,7 @@ mod proxies;
 mod quotas;
 mod rate_limits;
 mod rate_zero;
+mod strangers;
 mod tls;
 mod tokens;
 mod users_http;

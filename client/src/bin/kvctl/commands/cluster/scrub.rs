@@ -1,7 +1,7 @@
 //! `kvctl scrub`
 
 use clap::{Args, Subcommand};
-use raftkv_client::{CheckedFiles, ScrubPass, ScrubState};
+use raftkv_client::{CheckedFiles, Error, ScrubPass, ScrubState};
 use serde_json::{Value, json};
 
 use crate::connection::Options;
@@ -69,16 +69,31 @@ async fn status(options: &Options) -> Result<Outcome, Trouble> {
             output::document(&json!({ "members": nodes }))
         }
     })?;
-    match nodes.iter().any(|node| node.outcome.is_ok()) {
-        true => Ok(Outcome::Done),
-        false => Err(Trouble::NobodyAnswers),
+    if nodes.iter().any(|node| node.outcome.is_ok()) {
+        return Ok(Outcome::Done);
     }
+    let refusal = nodes
+        .into_iter()
+        .find_map(|node| node.outcome.err().filter(is_refusal));
+    Err(refusal.map_or(Trouble::NobodyAnswers, Trouble::from))
+}
+
+/// Returns whether the member was reached.
+fn is_refusal(error: &Error) -> bool {
+    matches!(error, Error::Rejected(_))
 }
 
 fn row(node: &Found) -> Vec<String> {
     let state = match &node.outcome {
         Ok(state) => state,
-        Err(error) => return cells(&node.name, ["unreachable", "-", "-", "-", "-"], error.to_string()),
+        Err(error) => {
+            let state = if is_refusal(error) {
+                "refused"
+            } else {
+                "unreachable"
+            };
+            return cells(&node.name, [state, "-", "-", "-", "-"], error.to_string());
+        }
     };
     let result = result(state);
     let Some(pass) = &state.pass else {
@@ -171,7 +186,7 @@ fn found_json(node: &Found) -> Value {
         Err(error) => json!({
             "id": node.name,
             "endpoint": node.address,
-            "reachable": false,
+            "reachable": is_refusal(error),
             "error": error.to_string(),
         }),
     }
