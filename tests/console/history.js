@@ -50,7 +50,7 @@ export default () => {
     for (const key of ['undo/changed', 'undo/contested', 'outside']) await node.set(key, 'new');
     await node.setAll(1500, at => `undo/new/${at}`);
     const ui = await open(test, node, 'changes?prefix=undo/');
-    await ui.sees('undo/changed created');
+    await ui.sees(/oldest revision, 1\. The store was empty then, so an undo deletes.*undo\/changed created/);
     await ui.type(/Since/, String(since));
     await ui.click('Compare');
     await ui.sees(/undo\/changed changed .*? old new/);

@@ -44,7 +44,8 @@ async function compare(prefix, since) {
   // All pages and the undo must refer to the same two revisions.
   const { from_revision, to_revision, isCut } = await revisions(prefix, since);
   const notice = isCut && h('div.notice.info',
-    `History does not reach back ${since}. The comparison starts at the oldest revision, ${from_revision}.`);
+    `History does not reach back ${since}. The comparison starts at the oldest revision, ${from_revision}.` +
+    (from_revision === 1 ? ' The store was empty then, so an undo deletes all of these keys.' : ''));
   const range = { prefix, from_revision, to_revision, limit: PAGE_KEYS };
   const page = await collect('v1/diff', 'differences', range);
   if (!page.differences.length) return [notice, empty(`No key differs from revision ${from_revision}.`)];

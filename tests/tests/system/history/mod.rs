@@ -66,7 +66,7 @@ fn every_node_lists_changes_and_differences_in_pages() {
     // A cursor does not widen the range for which permissions were checked.
     let other = read(&cluster, 2, &next("/v1/diff?prefix=b&from_revision=3", &first));
     assert_eq!(column(&other["differences"], "/key"), json!(["b"]));
-    let all = read(&cluster, 1, "/v1/diff?prefix=&ago=30m");
+    let all = read(&cluster, 1, "/v1/diff?prefix=&from_revision=1");
     assert_eq!(column(&all["differences"], "/key"), json!(["a/2", "a/3", "b"]));
 }
 

@@ -279,6 +279,29 @@ fn a_time_beyond_history_shortens_a_diff_and_refuses_an_undo() {
 }
 
 #[test]
+fn a_time_before_the_cluster_existed_is_beyond_its_history() {
+    let cluster = start_nodes(1);
+    cluster.set(0, "app/k", "1");
+    for flags in ["", "--apply"] {
+        let undo = shell(&cluster, &format!("kvctl undo -p app/ --ago 10m {flags}"));
+        assert_eq!(undo.code, Some(2), "{undo:?}");
+        assert!(
+            undo.stderr.contains("begins at revision 1: give a shorter time"),
+            "{undo:?}"
+        );
+    }
+    assert_eq!(cluster.get(0, "app/k").body["value"], "1");
+    let over_http = raftkv_harness::get(&cluster.url(0, "/v1/diff?prefix=app/&ago=10m"));
+    assert_eq!(over_http.code(), Some("compacted"));
+    let diff = shell(&cluster, "kvctl diff -p app/ --ago 10m --keys-only");
+    assert!(
+        diff.stderr.contains("starts at the oldest revision, 1"),
+        "{diff:?}"
+    );
+    assert_eq!(timeless(&ok(diff)), "created app/k at revision 2\n");
+}
+
+#[test]
 fn history_compares_json_by_field_and_shortens_binary_values() {
     let cluster = start_nodes(1);
     let kvctl = cluster.kvctl();

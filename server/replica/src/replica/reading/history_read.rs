@@ -95,7 +95,11 @@ impl HistoryRead {
                 let since = match from {
                     At::Latest => Since::Revision(current),
                     At::Revision(from) => Since::Revision(existing(from)?),
-                    At::Ago { ago_ms } => since_ago(core, now, ago_ms),
+                    // The empty store is no answer for a time before the cluster existed: its undo would delete every key.
+                    At::Ago { ago_ms } => match core.log_time_ago(now, ago_ms.saturating_mul(1000)) {
+                        Ok(log_time_us) => Since::LogTime(log_time_us),
+                        Err(BeforeFirstRecord) => return Err(self.compacted(core.store.oldest_kept())),
+                    },
                 };
                 HistoryQuery::Diff(span.into(), since)
             }
@@ -165,17 +169,6 @@ impl HistoryRead {
                 differences: found.items.iter().map(difference).collect(),
                 cursor,
             }),
-        }
-    }
-}
-
-/// The state of this long ago. Before a new cluster existed, that is the empty store.
-fn since_ago(core: &Core, now: Time, ago_ms: u64) -> Since {
-    match core.log_time_ago(now, ago_ms.saturating_mul(1000)) {
-        Ok(log_time_us) => Since::LogTime(log_time_us),
-        Err(BeforeFirstRecord) => {
-            let first = core.store.wall_clock().oldest();
-            Since::UpToLogTime(first.map_or(0, |first| first.log_time_us.saturating_sub(1)))
         }
     }
 }
