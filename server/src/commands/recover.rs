@@ -87,7 +87,7 @@ pub(super) fn print_kind(superseded: Option<ClusterId>, asked: Succession) {
     match (superseded, asked) {
         (Some(old), _) => tell(format_args!(
             "It is a superseding cluster: it fences the nodes of cluster {old} that reach it at the address of one of their \
-             members. It does not begin while a leader of that cluster calls it."
+             members. If a leader of that cluster calls it before it has begun, it waits until you restart it."
         )),
         (None, Succession::Independent) => tell(format_args!(
             "It is an independent cluster, as for a test: it fences no node of the old cluster, so both can serve side by side."

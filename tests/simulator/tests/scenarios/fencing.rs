@@ -166,7 +166,7 @@ fn r110_a_recovery_does_not_begin_while_the_old_leader_calls() {
     cluster.start(2);
     cluster.run_for(WHILE);
     assert!(
-        why_not_ready(&cluster, 2).contains("still has a leader"),
+        why_not_ready(&cluster, 2).contains("still had a leader"),
         "{}",
         why_not_ready(&cluster, 2)
     );
@@ -176,7 +176,21 @@ fn r110_a_recovery_does_not_begin_while_the_old_leader_calls() {
     cluster.run_for(WHILE);
     assert!(has(&mut cluster, 0, "old") && !reports_ready(&cluster, 2));
 
+    // Nor does a long break of its links.
+    cluster.isolate(2);
+    cluster.run_for(WHILE);
+    cluster.rejoin(2);
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 0, "old") && fenced(&cluster, 3).is_empty());
+    // A restart beside the old leader waits again.
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    assert!(has(&mut cluster, 0, "old") && !reports_ready(&cluster, 2));
+
     cluster.kill(1);
+    cluster.run_for(WHILE);
+    assert!(why_not_ready(&cluster, 2).contains("then restart this node"));
+    cluster.start(2);
     wait_for(&mut cluster, [2]);
     cluster.run_until("the old node is fenced", |cluster| is_fenced(cluster, 0));
 }

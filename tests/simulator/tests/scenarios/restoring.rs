@@ -6,7 +6,8 @@ use std::time::Duration;
 use raftkv_protocol::{Consistency, ErrorCode};
 
 use super::steps::{
-    Cluster, Moves, add, code, config, found, get, is_ready, joiner, name, put, voters, why_not_ready, write,
+    Cluster, Moves, add, code, config, found, get, is_ready, joiner, name, put, remove, voters,
+    why_not_ready, write,
 };
 use raftkv_core::replica::{LogEvent, NodeConfig, WarningKind};
 
@@ -322,4 +323,19 @@ fn a_restored_node_waits_for_join_and_later_warns_that_it_has_no_effect() {
     write(&mut cluster, 0, "a");
     let warnings = cluster.node(0).warnings(cluster.now);
     assert!(warnings[0].text.contains("--join 127.0.0.1:7002 has no effect"));
+}
+
+#[test]
+fn a_removed_name_is_admitted_again_only_by_an_operator() {
+    let mut cluster = restored([BACKUP; 3], 41);
+    form(&mut cluster, 3);
+    assert_eq!(code(&cluster.call(0, remove(name(3)))), None);
+    cluster.wipe(2);
+    cluster.start(2);
+    cluster.run_for(A_WHILE * 2);
+    assert_eq!(cluster.node(0).status(cluster.now).members.len(), 2);
+    assert!(is_ready(&cluster, 0) && why_not_ready(&cluster, 2).contains("kvctl member add node3"));
+
+    assert_eq!(code(&cluster.call(0, add(name(3)))), None);
+    form(&mut cluster, 3);
 }

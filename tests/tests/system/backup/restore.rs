@@ -211,9 +211,14 @@ fn a_superseding_restore_waits_for_the_end_of_the_old_leader_and_then_fences_the
     assert!(printed.contains("It is a superseding cluster"), "{printed}");
     cluster.node_mut(0).remove_flag("--peers");
     cluster.start_node(0);
-    wait_for_refusal(&cluster, 0, "still has a leader");
+    wait_for_refusal(&cluster, 0, "still had a leader");
 
     cluster.stop(2);
+    eventually("the old leader is gone", || {
+        cluster.node(1).status().leader.is_none()
+    });
+    cluster.stop(0);
+    cluster.start_node(0);
     wait_for_refusal(&cluster, 1, "this node is fenced");
     cluster.start_node(2);
     wait_for_refusal(&cluster, 2, "this node is fenced");

@@ -71,6 +71,8 @@ impl Site {
             self.kill(member);
             self.hosts[member].role = Role::Buried;
         }
+        // The last calls of the old leader must have arrived, or the recovered node would wait for a restart.
+        self.run_for(SECOND);
         self.note(Some(slot), Traced::Step, "recovered".to_owned());
         self.cluster.recover(slot);
         self.hosts[slot].role = Role::Recovered;

@@ -77,6 +77,18 @@ impl Core {
         }
     }
 
+    /// Returns whether a member with this name has left this cluster. The members of the cluster that it was restored from
+    /// do not count.
+    pub(super) fn has_removed(&self, name: &NodeName) -> bool {
+        let inherited = self
+            .members
+            .first()
+            .map(|first| first.removed)
+            .unwrap_or_default();
+        let mut removed = self.members.current().removed.iter();
+        removed.any(|one| one.name == *name && !inherited.contains(one))
+    }
+
     /// Committed learners that have never answered this leader.
     fn silent_learners(&self) -> Vec<(NodeId, Address)> {
         if self.raft.role() != RoleName::Leader || self.raft.configuration().learners.is_empty() {
@@ -184,13 +196,15 @@ impl Peers {
     }
 
     /// Returns whether to admit a new node automatically: this node bootstrapped alone and was restarted with
-    /// `--peers`, and both nodes list each other. Or both were restored from one backup.
+    /// `--peers`, and both nodes list each other. Or both were restored from one backup. A removal is an operator's decision,
+    /// so only an operator admits that name again.
     pub(crate) fn is_wanted_peer(&self, core: &Core, theirs: &Introduction) -> bool {
         let ours = &core.config.introduction;
         let peer = (theirs.name.clone(), theirs.address.clone());
         may_grow(core.members.bootstrap_payload().as_ref())
             && !matches!(core.presences.part, Part::Waits { .. })
             && (self.member.restoring.copies.contains(&peer) || (lists(ours, theirs) && lists(theirs, ours)))
+            && !core.has_removed(&theirs.name)
     }
 
     /// Admits a new node without an operator, if this node leads.

@@ -115,7 +115,7 @@ impl Peers {
             .and_then(|said| said.account.as_ref());
         if account.is_some_and(|its| its.term_start.is_some()) && !mutant("recovery_begins_beside_a_leader") {
             let leader = (caller.name.clone(), caller.address.clone());
-            self.member.restoring.hear_old_leader(now, leader);
+            self.member.restoring.hear_old_leader(leader);
         }
         if core.mode().votes && (core.has_leader(now) || mutant("successor_without_a_leader_fences")) {
             let answer = NodeMessage::Superseded {

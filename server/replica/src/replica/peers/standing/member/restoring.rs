@@ -28,8 +28,8 @@ use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::{MAX_ADDRESSES, Part};
 use crate::replica::{LogEvent, Origin};
 
-/// Time without a call from a leader of the old cluster after which a superseding one begins. It outlasts an election
-/// with the default settings.
+/// Time for which each start of a superseding cluster listens for a leader of the old one. It outlasts an election with
+/// the default settings.
 const OLD_LEADER_SILENCE: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,12 +97,14 @@ impl Restoring {
         }
     }
 
-    /// Notes a call from the leader of a cluster that this one supersedes. A first start then listens again (R110).
+    /// Notes a call from the leader of a cluster that this one supersedes. A node that has not begun then waits until its
+    /// next start (R110).
     ///
-    /// Suppose an operator runs `recover` on node C by mistake, while A and B serve. If C began, it would fence them.
-    pub(super) fn hear_old_leader(&mut self, now: Time, leader: Peer) {
+    /// Suppose an operator runs `recover` on node C by mistake, while A and B serve. If C began, it would fence them. A
+    /// later silence proves nothing, because a broken link or a pause of C causes one too.
+    pub(super) fn hear_old_leader(&mut self, leader: Peer) {
         if self.stage == Onset::Waiting {
-            (self.listening_until, self.old_leader) = (now.after(OLD_LEADER_SILENCE), Some(leader));
+            (self.listening_until, self.old_leader) = (Time::NEVER, Some(leader));
         }
     }
 
@@ -196,7 +198,8 @@ impl Peers {
     /// A listed peer that the restored cluster still has to admit. Its members cannot show that one is missing.
     pub(crate) fn awaited_peer<'a>(&self, core: &'a Core) -> Option<&'a NodeName> {
         let mut names = others(&core.config.introduction).map(|(name, _)| name);
-        names.find(|name| self.member.restoring.awaits_peers && core.members.current().named(name).is_none())
+        let is_missing = |name| core.members.current().named(name).is_none() && !core.has_removed(name);
+        names.find(|name| self.member.restoring.awaits_peers && is_missing(*name))
     }
 
     /// Keeps this cluster of one out of service because of an obstacle.
@@ -245,9 +248,9 @@ impl Peers {
             Obstacle::Listening | Obstacle::Objector(_) | Obstacle::Ahead(_) => {
                 match &self.member.restoring.old_leader {
                     Some((name, address)) => format!(
-                        "this node was recovered or restored to supersede its old cluster, but that cluster still has a leader, \
-                     {name} ({address}). Nothing has been fenced yet. To keep the old cluster, stop this node now, and start \
-                     it with another, empty directory. To replace the old cluster, stop its nodes"
+                        "this node was recovered or restored to supersede its old cluster, but that cluster still had a leader, \
+                         {name} ({address}), after this start. Nothing has been fenced. To keep the old cluster, start this node \
+                         with another, empty directory. To replace the old cluster, stop its nodes, and then restart this node"
                     ),
                     None => LISTENING.to_owned(),
                 }
