@@ -94,14 +94,14 @@ pub enum ServerError {
     )]
     SnapshotLost,
     #[error(
-        "a recovery of the data directory {} was begun but not completed: run `server recover --data-dir {} \
+        "a recovery of the data directory {} was begun but not completed: run `raftkv recover --data-dir {} \
          --new-cluster` again",
         directory.display(),
         directory.display()
     )]
     RecoveryUnfinished { directory: PathBuf },
     #[error(
-        "a backup was not completely restored into {}: run `server restore FILE --id NAME --data-dir {}` \
+        "a backup was not completely restored into {}: run `raftkv restore FILE --id NAME --data-dir {}` \
          again",
         directory.display(),
         directory.display()

@@ -35,7 +35,7 @@ pub enum TokenError {
     /// The text is not the hash of a token.
     #[error(
         "expected the hash of a token, {HASH_PREFIX} and 64 hexadecimal digits: use the line that `kvctl token \
-         create` printed"
+         for-access-file` printed"
     )]
     Hash,
     /// The text is not a time.

@@ -41,7 +41,7 @@ pub enum LoginError {
     /// The file has no line for the token.
     #[error(
         "the token is unknown or was revoked: the file of --access on this node needs the line that `kvctl token \
-         create` printed"
+         for-access-file` printed"
     )]
     Unknown,
     /// The token has expired.

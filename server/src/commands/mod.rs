@@ -6,6 +6,7 @@
 //! etcd.rs              `server etcd`: a node with the settings of etcd, defined in `config/etcd.rs`
 //! etcd_directory/      its data directory: import, wipe and `--force-new-cluster`
 //! etcd_member.rs       the name and the address of that node
+//! ownership.rs         the owner of the files that root recovers or restores
 //! recover.rs           `server recover`: a new cluster from the data directory of one node
 //! restore.rs           `server restore`: a new cluster from a backup
 //! resume.rs            `server resume`: lets a fenced node try again, defined in `config/invocation.rs`
@@ -18,6 +19,7 @@ mod etcd;
 mod etcd_directory;
 mod etcd_import;
 mod etcd_member;
+mod ownership;
 pub(crate) mod recover;
 mod restore;
 mod resume;

@@ -77,9 +77,11 @@ pub fn run_recover_with(
     succession: Succession,
 ) -> Result<(), ServerError> {
     let on_damage = salvage.map_or(OnDamage::Refuse, OnDamage::Salvage);
-    let report = recover_with(&flags.data_dir, LogConfig::default(), on_damage, succession)?;
-    print(&report, succession);
-    Ok(())
+    super::ownership::keeping_owner(&flags.data_dir, || {
+        let report = recover_with(&flags.data_dir, LogConfig::default(), on_damage, succession)?;
+        print(&report, succession);
+        Ok(())
+    })
 }
 
 /// Says which kind of cluster a recovery or a restore has made. `asked` is the kind that its flags name.

@@ -54,6 +54,17 @@ pub fn run_restore_with(
         Some(directory) => directory.clone(),
         None => Config::default_data_dir(&flags.id),
     };
+    super::ownership::keeping_owner(&directory, || {
+        restore_and_print(flags, key_files, directory.clone(), succession)
+    })
+}
+
+fn restore_and_print(
+    flags: &RestoreFlags,
+    key_files: &[PathBuf],
+    directory: PathBuf,
+    succession: Succession,
+) -> Result<(), ServerError> {
     let (NewCluster { begun, superseded }, is_of_etcd) =
         restore((&flags.file, key_files), &flags.id, &directory, succession)?;
     let BegunAnew {

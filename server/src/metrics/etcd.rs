@@ -384,6 +384,20 @@ impl Writer<'_> {
             "Changes that were removed from the files of history.",
             statistics.store.trimmed_events,
         )?;
+        self.gauge(
+            "etcd_debugging_mvcc_current_revision",
+            "Current revision of the store.",
+            statistics.node.status.revision.0,
+        )?;
+        self.gauge(
+            "etcd_debugging_mvcc_compact_revision",
+            "Oldest revision at which historical reads and watches can begin.",
+            statistics
+                .node
+                .formed
+                .as_ref()
+                .map_or(0, |formed| formed.oldest_revision.0),
+        )?;
         self.etcd_member(statistics)?;
         self.etcd_version_2()?;
         self.etcd_work(&statistics.events, calls)?;

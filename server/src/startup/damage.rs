@@ -22,7 +22,7 @@ impl ServerError {
     pub fn advice(&self) -> Option<String> {
         self.affected().map(|affected| {
             format!(
-                "{affected}. If no other node has the data, do not replace this one, but run `server recover --data-dir \
+                "{affected}. If no other node has the data, do not replace this one, but run `raftkv recover --data-dir \
                  DIR --new-cluster --salvage`: it saves the readable keys, lists the lost ones, and gives up the history"
             )
         })

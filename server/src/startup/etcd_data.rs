@@ -15,7 +15,7 @@ pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError
         return Ok(());
     };
     let problem = format!(
-        "{} holds data of etcd: import it with `server etcd` and the flags of that etcd, or with `server restore` \
+        "{} holds data of etcd: import it with `raftkv etcd` and the flags of that etcd, or with `raftkv restore` \
          and a snapshot",
         found.display()
     );
@@ -34,7 +34,7 @@ pub(crate) fn check_directory(directory: &Path) -> Result<(), DataDirectoryError
 pub(super) fn warning(directory: &Path) -> Option<Warning> {
     Some(WarningKind::EtcdData.warning(format!(
         "{} holds data of etcd, but this node has only the keys that were written to raftkv: import that data with \
-         `server etcd` or `server restore`, or move it away",
+         `raftkv etcd` or `raftkv restore`, or move it away",
         find_member(directory)?.display()
     )))
 }
@@ -46,7 +46,7 @@ pub(crate) fn check_subdirectory(directory: &Path) -> Result<(), DataDirectoryEr
         return Ok(());
     }
     let problem = format!(
-        "it holds a node of `server etcd`: set --data-dir {}",
+        "it holds a node of `raftkv etcd`: set --data-dir {}",
         own.display()
     );
     Err(DataDirectoryError::Io {

@@ -162,10 +162,13 @@ pub(super) fn announce(
         Some(tls) if tls.access.is_some() => {
             tracing::info!("connections use TLS, and clients log in with a token or a certificate");
         }
-        _ if tls.exposure.is_empty() => tracing::info!(
-            "only this machine can connect; to serve others, set addresses: --http [::]:8080 --listen \
-             HOST:PORT"
-        ),
+        _ if tls.exposure.is_empty() => {
+            let flags = match settings.requests.etcd_metrics {
+                Some(_) => "--listen-client-urls and --listen-peer-urls",
+                None => "--http [::]:8080 --listen HOST:PORT",
+            };
+            tracing::info!("only this machine can connect; to serve others, set addresses: {flags}");
+        }
         // The node warns when it is ready, if the cluster has no users.
         Some(_) => tracing::info!("connections use TLS, and clients need no certificate"),
         None => {}

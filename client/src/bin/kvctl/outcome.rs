@@ -183,6 +183,12 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
         Ok(Outcome::Done | Outcome::CommandEnded(_)) => Exit::Done,
         Ok(Outcome::NotFound) => Exit::NotFound,
         Ok(Outcome::ConditionFailed) => Exit::ConditionFailed,
+        // Exit code 3 promises that nothing was changed.
+        Err(Trouble::Import {
+            source,
+            imported: 1..,
+            ..
+        }) if exit_of(source) == Exit::Unavailable => Exit::OutcomeUnknown,
         Err(Trouble::Client(error) | Trouble::Import { source: error, .. }) => exit_of(error),
         Err(Trouble::Auth(AuthFailure::Request(error))) => exit_of(error),
         Err(Trouble::Auth(AuthFailure::Refused(error))) => exit_of_refusal(error),
@@ -353,6 +359,12 @@ mod tests {
             let described = format!("{error}");
             assert_eq!(exit(&Err(Trouble::Client(error))) as u8, expected, "{described}");
         }
+        let import = |imported| Trouble::Import {
+            line: 9,
+            imported,
+            source: rejected(ErrorCode::NoSpace),
+        };
+        assert_eq!([0, 8].map(|imported| exit(&Err(import(imported))) as u8), [3, 5]);
         assert_eq!(exit(&Ok(Outcome::Done)) as u8, 0);
         assert_eq!(exit(&Ok(Outcome::NotFound)) as u8, 1);
         assert_eq!(exit(&Err(Trouble::NoValue)) as u8, 2);

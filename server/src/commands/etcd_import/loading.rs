@@ -53,7 +53,7 @@ impl Source {
     /// Opens a snapshot. Reads the whole file once, so that damage shows before anything is written.
     pub(in crate::commands) fn open(path: &Path, file: File) -> Result<Source, ServerError> {
         let cure = "remove that in etcd and compact its history, or pass the result of `etcdutl snapshot restore` to \
-                    `server etcd --omit-unsupported`";
+                    `raftkv etcd --omit-unsupported`";
         Source::read(path, file, Unsupported::Refused(cure))
     }
 

@@ -60,7 +60,7 @@ impl Plan {
             true => Ok(plan),
             false => Err(
                 "its log lacks entries after its database, or has over 128 MiB of them. Restore a snapshot, \
-                          or the older data of its file snap/db, with `server restore`"
+                          or the older data of its file snap/db, with `raftkv restore`"
                     .to_owned(),
             ),
         }

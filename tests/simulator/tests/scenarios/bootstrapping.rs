@@ -6,7 +6,7 @@ use raftkv_protocol::{
     Bootstrap, ClusterId, Consistency, ErrorCode, FormedIn, Introduction, Member, PeerMessage, Request,
 };
 
-use super::steps::{Cluster, Moves, add, address, code, config, get, name, put};
+use super::steps::{Cluster, Moves, add, address, code, config, get, name, put, why_not_ready};
 use raftkv_core::internal::Input;
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::LogEvent;
@@ -486,4 +486,17 @@ fn bootstrap_of_another_list_than_ours_is_refused() {
     other.inject(2, PeerMessage::Bootstrap(bootstrap));
     other.run_for(Duration::from_millis(10));
     assert!(!other.is_formed(2));
+}
+
+#[test]
+fn founders_that_are_slow_to_create_their_logs_do_not_count_as_lost() {
+    let mut cluster = three_unformed(12);
+    (1..3).for_each(|machine| cluster.hold_creation(machine, true));
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("the first is formed", |cluster| cluster.is_formed(0));
+    for _ in 0..100 {
+        cluster.run_for(Duration::from_millis(100));
+        let why = why_not_ready(&cluster, 0);
+        assert!(!why.contains("recover") && !why.contains("lost"), "{why}");
+    }
 }

@@ -196,6 +196,29 @@ fn r110_a_recovery_does_not_begin_while_the_old_leader_calls() {
 }
 
 #[test]
+fn a_drill_with_the_settings_of_a_member_never_offers_to_stop_production() {
+    let mut cluster = site(3, 0, 9);
+    cluster.succession = Some(Succession::Independent);
+    cluster.recover(2);
+    cluster.isolate(2);
+    cluster.start(2);
+    cluster.run_for(WHILE);
+    let alone = why_not_ready(&cluster, 2);
+    assert!(
+        alone.contains("For a test, start this node without --peers"),
+        "{alone}"
+    );
+    cluster.rejoin(2);
+    cluster.run_for(WHILE);
+    let beside = why_not_ready(&cluster, 2);
+    assert!(
+        beside.contains("belongs to another cluster") && beside.contains("For a test"),
+        "{beside}"
+    );
+    assert!(!beside.contains("stop") && !beside.contains("move"), "{beside}");
+}
+
+#[test]
 fn r110_a_successor_without_a_leader_fences_nobody() {
     let mut cluster = recovered_with_new_members(7);
     kill_each(&mut cluster, 3..5);

@@ -54,7 +54,7 @@ fn r110_a_damaged_node_does_not_join_the_predecessor_of_its_files() {
         cluster.run_for(WHILE * 2);
         assert_eq!(cluster.remains(1).membership.members, members);
         assert!(
-            why_not_ready(&cluster, 0).contains("`server recover"),
+            why_not_ready(&cluster, 0).contains("`raftkv recover"),
             "{}",
             why_not_ready(&cluster, 0)
         );

@@ -78,7 +78,10 @@ fn a_lost_majority_learns_what_can_be_done_when_members_are_to_be_changed() {
     let refused = cluster.call(survivor, remove(lost));
     assert_eq!(code(&refused), Some(ErrorCode::NoLeader));
     let message = refused.outcome.expect_err("refused").message;
-    assert!(message.contains("server recover"), "{message}");
+    assert!(
+        message.contains("`kvctl status` says") && !message.contains("recover"),
+        "{message}"
+    );
 }
 
 /// `server dev` does this when its usual ports are taken, and so does an operator who moves a whole cluster.

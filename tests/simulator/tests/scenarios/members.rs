@@ -120,7 +120,8 @@ fn what_can_not_be_done_is_refused_with_the_reason() {
     let unknown = cluster.call(2, remove(name(7)));
     assert!(refusal(&unknown).contains("node1, node2, node3"));
     let alive = cluster.call(0, replace(name(2)));
-    assert!(refusal(&alive).contains("still running"));
+    assert!(refusal(&alive).contains("still running, and no new node named node2"));
+    assert!(!refusal(&alive).contains("--force"));
     assert_eq!(voters(&cluster).len(), 3);
 }
 

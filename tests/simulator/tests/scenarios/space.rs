@@ -167,6 +167,9 @@ fn a_follower_without_room_says_so_votes_and_catches_up_once_there_is_room() {
 
     let freed_at = cluster.now;
     cluster.leave_free(lagging, 4 << 20);
+    cluster.run_until("the status tells of the new attempt", |cluster| {
+        why_not_ready(cluster, lagging).contains("is receiving a snapshot again")
+    });
     assert_catches_up(&mut cluster, lagging);
     // The transfer takes some seconds. The next regular attempt is minutes away.
     let took = cluster.now.since(freed_at);

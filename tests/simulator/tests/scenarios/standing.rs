@@ -434,7 +434,7 @@ fn r112_the_advice_names_the_damaged_node_that_has_the_most() {
     cluster.isolate(leader);
     cluster.ask(leader, put("last", "v"));
     let fullest = format!(
-        "`server recover --new-cluster --salvage` on a copy of the data directory of node{}",
+        "`raftkv recover --new-cluster --salvage` on a copy of the data directory of node{}",
         leader + 1
     );
     (0..2).for_each(|machine| damage(&mut cluster, machine));

@@ -145,3 +145,41 @@ fn a_recovery_is_refused_without_the_flag_beside_a_server_and_where_nothing_is()
         "the running one was left alone"
     );
 }
+
+/// The owners of all files at and below a path.
+fn owners(path: &std::path::Path) -> std::collections::BTreeSet<u32> {
+    let own = std::os::unix::fs::MetadataExt::uid(&path.metadata().expect("it exists"));
+    let entries = std::fs::read_dir(path).into_iter().flatten();
+    let below = entries.flat_map(|entry| owners(&entry.expect("an entry").path()));
+    below.chain([own]).collect()
+}
+
+#[test]
+fn root_leaves_the_files_to_the_owner_of_the_directory() {
+    const SERVICE: u32 = 54_321;
+    let mut cluster = start_nodes(1);
+    let (file, home) = (
+        cluster.directory().join("backup"),
+        cluster.directory().join("home"),
+    );
+    raftkv_harness::ok(cluster.kvctl().run(&["backup", file.to_str().expect("a text")]));
+    cluster.stop(0);
+    let (recovered, restored) = (cluster.data_directory(0), home.join("raftkv/node"));
+    std::fs::create_dir(&home).expect("created");
+    for directory in [&recovered, &home] {
+        if std::os::unix::fs::chown(directory, Some(SERVICE), Some(SERVICE)).is_err() {
+            return raftkv_harness::skip("only root can give files away");
+        }
+    }
+    raftkv_harness::ok(recover(&recovered, &["--new-cluster"]));
+    let restore = |directory: &std::path::Path| {
+        let flags = ["--id", "n1", "--data-dir", directory.to_str().expect("a text")];
+        raftkv_harness::ok(raftkv_harness::restore(cluster.directory(), &file, &flags))
+    };
+    assert!(!restore(&restored).contains("chown"));
+    assert_eq!(
+        [owners(&recovered), owners(&home)],
+        [[SERVICE].into(), [SERVICE].into()]
+    );
+    assert!(restore(&cluster.directory().join("of-root")).contains("chown -R"));
+}

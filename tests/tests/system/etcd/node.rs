@@ -276,6 +276,7 @@ fn hash_follows_the_latest_state_and_calls_are_counted_by_client_version() {
         let _watch = etcd.watch(message!(WatchCreateRequest { key: "k" })).await;
         for line in [
             "etcd_debugging_mvcc_watcher_total 1",
+            "etcd_debugging_mvcc_compact_revision 1",
             r#"etcd_server_client_requests_total{type="unary",client_api_version="unknown"} 2"#,
             r#"etcd_server_client_requests_total{type="unary",client_api_version="3.6"} 2"#,
             r#"etcd_server_client_requests_total{type="stream",client_api_version="3.6"} 1"#,

@@ -109,6 +109,8 @@ fn import_decodes_the_dumps_of_consul_and_etcd() {
     }
     ok(kvctl.run_with_input(&["import", "--format", "raftkv"], consul.as_bytes()));
     assert_eq!(ok(run(&kvctl, "get db")), "ZGIx\n");
+    let of_api = kvctl.run_with_input(&["import"], br#"[{"Key":"a","Flags":0,"Value":"dGVzdA=="}]"#);
+    assert_says(&of_api, 2, "consul kv export");
     let incomplete = kvctl.run_with_input(&["import", "--require-complete"], br#"{"end":{"keys":2}}"#);
     assert_says(&incomplete, 2, "2 records of the export are missing");
 }

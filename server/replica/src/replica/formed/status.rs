@@ -9,6 +9,7 @@ use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Time};
 
 use super::Formed;
+use crate::replica::peers::standing::ALIVE;
 use crate::replica::shared::core::Core;
 
 impl Formed {
@@ -79,7 +80,10 @@ impl Formed {
             if census.knows_a_cause() && !census.has_majority() {
                 return Some(format!("no leader is known, because {}", census.advice()));
             }
-            let recovery = census.recovery_by_a_survivor(core.is_voter()).unwrap_or_default();
+            // After a start, the others are silent only because they have not had their turn to speak.
+            let has_listened = now.since(core.started_at) >= ALIVE;
+            let recovery = census.recovery_by_a_survivor(core.is_voter());
+            let recovery = recovery.filter(|_| has_listened).unwrap_or_default();
             let former = match membership.outgoing {
                 Some(_) => ", and a majority of the former voters too, because their change is not complete",
                 None => "",

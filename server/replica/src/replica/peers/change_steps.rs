@@ -138,7 +138,10 @@ impl Peers {
         // responded.
         let is_gone = theirs.address == member.address;
         if force == Force::No && !is_gone && core.is_alive(now, old) {
-            return Err(Peers::is_alive_still(name));
+            return Err(format!(
+                "{name} is still running, so it was not replaced: stop it first, or add the new node under \
+                 another name and then remove {name}; --force replaces it anyway"
+            ));
         }
         self.check_version(core, theirs)?;
         self.check_address(core, theirs, Some(old))?;
@@ -190,17 +193,11 @@ impl Peers {
     /// Explains why a member was not replaced.
     pub(super) fn why_not_replaced(&self, core: &Core, now: Time, name: &NodeName) -> String {
         let old = core.members.current().named(name);
+        let nobody = self.nobody_asked_to_join(core, name);
         match old.is_some_and(|old| core.is_alive(now, old.identity)) {
-            true => Peers::is_alive_still(name),
-            false => self.nobody_asked_to_join(core, name),
+            true => format!("{name} is still running, and {nobody}"),
+            false => nobody,
         }
-    }
-
-    fn is_alive_still(name: &NodeName) -> String {
-        format!(
-            "{name} is still running, so it was not replaced: stop it first, or add the new node under \
-             another name and then remove {name}; --force replaces it anyway"
-        )
     }
 
     /// Explains that no new node has asked to join under this name.

@@ -425,7 +425,7 @@ impl Peers {
             ),
             (_, Stage::HandingOver) => core.refusal(
                 ErrorCode::MembershipRefused,
-                "the target did not take over leadership in time; the present leader continues",
+                "the target did not take over leadership in time; `kvctl status` shows which node leads",
             ),
             (_, Stage::Fresh) if core.raft.leader().is_none() => core.no_leader_for_change(),
             (Some(MemberCommand::Add { name, .. }), Stage::Fresh)

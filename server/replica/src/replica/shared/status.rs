@@ -11,9 +11,8 @@ use raftkv_raft::simulation::mark;
 use super::core::Core;
 
 /// Message for a membership change while no leader is known.
-pub const NO_LEADER_FOR_CHANGE: &str = "no leader is known, so members can not be changed: start nodes until a majority runs; \
-    if the majority is permanently lost, run `raftkv recover` (in a Cargo build: `server recover`) on a \
-    copy of a surviving data directory";
+pub const NO_LEADER_FOR_CHANGE: &str = "no leader is known, so members can not be changed: retry after the \
+    election. If there is none, `kvctl status` says why, and what to do";
 
 /// Number of election time-outs after which a learner gives up a silent leader. A voter has campaigned by then.
 const SILENT_TIMEOUTS: u32 = 2;
@@ -151,8 +150,8 @@ impl Core {
         self.refusal(ErrorCode::NoLeader, &message)
     }
 
-    /// Refusal for a membership change without a leader. Operators try such changes when nodes are lost, so
-    /// the message names the way out.
+    /// Refusal for a membership change without a leader. An ordinary election causes it too, so it leaves the advice to
+    /// the status, which knows who runs.
     pub(crate) fn no_leader_for_change(&self) -> Response {
         if self.leader_name().is_some() {
             return self.no_leader_in_time();

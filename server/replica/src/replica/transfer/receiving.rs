@@ -123,7 +123,11 @@ impl Receiving {
     /// Describes the disk space that the node lacks to catch up, if any.
     pub(crate) fn shortage(&self, core: &Core) -> Option<String> {
         let waiting = self.waiting.filter(|waiting| waiting.lasts(core))?;
-        Some(waiting.shortage(core).to_string())
+        Some(match self.is_busy() {
+            true => "this node is receiving a snapshot again, after the last one did not fit on its disk"
+                .to_owned(),
+            false => waiting.shortage(core).to_string(),
+        })
     }
 
     fn store_part(

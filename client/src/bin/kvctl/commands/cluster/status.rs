@@ -82,8 +82,8 @@ impl Status {
         if options.output != Format::Json && lacks_majority(&nodes) {
             eprintln!(
                 "kvctl: no reachable node knows a leader: writes fail, and only stale reads are answered, until a majority of \
-                 the members can reach each other; if the majority is lost for ever, run `raftkv recover` (in a Cargo \
-                 build: `server recover`) on a copy of a surviving data directory"
+                 the members can reach each other; if the majority is lost for ever, run `raftkv recover` on a \
+                 copy of a surviving data directory"
             );
         }
         match nodes.iter().any(|node| node.outcome.is_ok()) {
@@ -388,11 +388,16 @@ fn why(error: &Error) -> String {
     }
 }
 
-/// Reports whether a voter answers, and no node knows a leader. The line of a new, restored, suspended or fenced node has
-/// better advice than a recovery.
+/// Reports whether no node knows a leader, and a voter answers that misses a majority. Nodes that answer name their own
+/// trouble, such as a full disk, and the line of a new, restored, suspended or fenced node has better advice than a recovery.
 fn lacks_majority(nodes: &[Found]) -> bool {
     let answered = || nodes.iter().filter_map(|node| node.outcome.as_ref().ok());
-    answered().any(|status| status.role != RoleName::Learner && !is_fenced(status))
+    let misses_majority = |status: &NodeStatus| {
+        let voters = || status.members.iter().filter(|member| member.voter);
+        let running = voters().filter(|voter| answered().any(|other| other.name == voter.name));
+        running.count() <= voters().count() / 2
+    };
+    answered().any(|status| status.role != RoleName::Learner && !is_fenced(status) && misses_majority(status))
         && answered().all(|status| status.leader.is_none())
 }
 
@@ -590,6 +595,60 @@ mod tests {
     use raftkv_client::Revision;
 
     use super::*;
+
+    /// The answer of one of three voters, which knows no leader.
+    fn without_leader(name: &str) -> Found {
+        let voter = |name: &str| Member {
+            name: name.into(),
+            identity: raftkv_protocol::NodeId(1),
+            address: name.into(),
+            http: None,
+            voter: true,
+        };
+        let status = NodeStatus {
+            name: name.into(),
+            role: RoleName::Follower,
+            leader: None,
+            term: 1,
+            commit_index: 1,
+            applied_index: 1,
+            revision: Revision(1),
+            cluster: Some(ClusterId(1)),
+            version: String::new(),
+            ready: false,
+            not_ready_because: None,
+            members: ["a", "b", "c"].map(voter).into(),
+        };
+        Found {
+            address: name.to_owned(),
+            member: None,
+            outcome: Ok(status),
+            info: None,
+        }
+    }
+
+    #[test]
+    fn a_recovery_is_advised_only_if_a_majority_is_silent() {
+        let nodes = ["a", "b", "c"].map(without_leader);
+        assert_eq!(
+            [1, 2, 3].map(|answers| lacks_majority(&nodes[..answers])),
+            [true, false, false]
+        );
+    }
+
+    #[test]
+    fn a_member_and_its_successor_have_one_lag() {
+        let mut node = without_leader("a");
+        let mut info = NodeInfo::new(None, raftkv_protocol::ClusterVersion::V1);
+        info.sites.lags_ms = vec![("c".into(), Some(500))];
+        node.info = Some(info.clone());
+        let mut status = node.outcome.clone().expect("an answer");
+        status.members.push(status.members[2].clone());
+        assert_eq!(
+            sites::remarks(&[node], &status, &info.sites),
+            ["lag of learners: c 0.5 s"]
+        );
+    }
 
     #[test]
     fn the_narrow_text_of_a_busy_cluster_fits_a_terminal() {

@@ -91,6 +91,10 @@ impl<'a> Census<'a> {
                 (false, Some(said)) if said.cluster.is_some_and(|other| other != cluster) => {
                     census.foreign.push(name)
                 }
+                // A node that loses its log gets a new identity. This one is a founder that is still creating its log.
+                (false, Some(said)) if said.identity == member.identity && said.account.is_none() => {
+                    census.voting += 1
+                }
                 (false, Some(_)) => census.lost.push(name),
                 (false, None) => census.silent.push(name),
             }
@@ -118,18 +122,18 @@ impl<'a> Census<'a> {
                 format!("{} (entry {}{flag})", holder.name, holder.last.1)
             });
             return format!(
-                "run `server recover --new-cluster --drill` on copies of the data directories of {one} and {other}, compare their keys, \
+                "run `raftkv recover --new-cluster --drill` on copies of the data directories of {one} and {other}, compare their keys, \
                  and continue with one: each history can have writes that the other lacks, so keep all directories"
             );
         }
         match self.fullest.or(self.other_history) {
             Some(Holder { last: (_, index), is_intact, name }) => format!(
-                "run `server recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
+                "run `raftkv recover --new-cluster{}` on a copy of the data directory of {name}, which has the most of all running nodes \
                  (entry {index}), and keep the other directories{}",
                 if is_intact { "" } else { " --salvage" },
                 if is_intact { "" } else { "; `--with DIR` takes what is damaged from a copy of another one" }
             ),
-            None => "run `server recover --new-cluster` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
+            None => "run `raftkv recover --new-cluster` on a copy of a surviving data directory, with --salvage if all are damaged".to_owned(),
         }
     }
 

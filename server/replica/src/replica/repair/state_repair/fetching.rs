@@ -259,7 +259,7 @@ impl Fetching {
         });
         Some(format!(
             "no member can send an intact state ({}). This node keeps its files and tries again. If all members stay \
-             damaged, restore a backup, or run `server recover --new-cluster --salvage` on one of them, with `--with DIR` for each other",
+             damaged, restore a backup, or run `raftkv recover --new-cluster --salvage` on one of them, with `--with DIR` for each other",
             failures.collect::<Option<Vec<_>>>()?.join("; ")
         ))
     }

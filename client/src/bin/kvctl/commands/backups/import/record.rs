@@ -33,7 +33,13 @@ impl Record {
             "flags" | "lease" if *value == 0 || *value == "0" => false,
             _ => !value.is_null(),
         });
-        let key = take_bytes(fields, "key", source)?.ok_or("it has neither key nor key_base64")?;
+        let missing = match fields.contains_key("Key") {
+            true => {
+                "it has Key, like an answer of Consul's HTTP API; import the output of `consul kv export` instead"
+            }
+            false => "it has neither key nor key_base64",
+        };
+        let key = take_bytes(fields, "key", source)?.ok_or(missing)?;
         if key.is_empty() {
             return Err("the key is empty".to_owned());
         }

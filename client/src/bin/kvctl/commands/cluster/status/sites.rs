@@ -1,5 +1,7 @@
 //! The lag of the learners, and the preferred leaders.
 
+use std::collections::BTreeSet;
+
 use raftkv_client::{NodeName, Status};
 use raftkv_protocol::internal::Sites;
 
@@ -34,7 +36,9 @@ pub(super) fn remarks(nodes: &[Found], status: &Status, own: &Sites) -> Vec<Stri
         Some(seconds) => Some(format!("{name} {seconds:.1} s")),
         None => Some(format!("{name} unknown")),
     };
-    let lags = Vec::from_iter(status.members.iter().filter_map(|member| describe(&member.name)));
+    // During a replacement, two members have one name.
+    let names = BTreeSet::from_iter(status.members.iter().map(|member| &member.name));
+    let lags = Vec::from_iter(names.into_iter().filter_map(describe));
     let preferred = Vec::from_iter(own.preferred.iter().map(|name| &*name.0)).join(", ");
     let suspension = match own.suspended_ms.div_ceil(1000) {
         0 => String::new(),

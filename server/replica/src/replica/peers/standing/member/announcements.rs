@@ -273,7 +273,7 @@ impl Peers {
             WarningKind::CopiedDirectory.warning(format!(
                 "the server at {address} runs on a copy of the data directory of {name}, and does not \
                  serve: stop it. The data of the cluster is not affected. To make another cluster from a \
-                 copy, run `server recover --new-cluster --drill` on it"
+                 copy, run `raftkv recover --new-cluster --drill` on it"
             ))
         })
     }

@@ -32,6 +32,8 @@ use crate::replica::{LogEvent, Origin};
 /// the default settings.
 const OLD_LEADER_SILENCE: Duration = Duration::from_secs(3);
 
+const AS_A_TEST: &str = "For a test, start this node without --peers and --join, at an address that no client of the old cluster uses";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Onset {
     Waiting,
@@ -205,6 +207,8 @@ impl Peers {
     /// Keeps this cluster of one out of service because of an obstacle.
     pub(super) fn wait_alone(&mut self, core: &mut Core, now: Time, obstacle: &Obstacle, out: &mut Outbox) {
         let flag = |address| is_listed(&core.config.introduction, address).then_some(" of --peers");
+        // An independent cluster may be a test beside production, whose nodes must not be touched.
+        let supersedes = !core.members.roster().superseded().is_empty();
         let explanation = match obstacle {
             Obstacle::Began((name, _)) => {
                 self.member.restoring.stage = Onset::Superseded;
@@ -212,6 +216,12 @@ impl Peers {
                     "{name} has started the cluster from the same backup: this node empties its data directory and joins it"
                 )
             }
+            Obstacle::Foreign((name, address), cluster) if !supersedes => format!(
+                "this node was restored or recovered as an independent cluster, but {name} ({address}){} belongs to another \
+                 cluster ({cluster}), so both could accept writes. {AS_A_TEST}. To join that cluster, start this node with \
+                 another, empty directory. To replace that cluster, follow the manual's steps for a restore",
+                flag(address).unwrap_or_default()
+            ),
             Obstacle::Foreign((name, address), cluster) => format!(
                 "this node was restored or recovered, but {name} ({address}){} belongs to another cluster ({cluster}), so \
                  both could accept writes. To keep the data of this node, stop {name}, move its data directory away and start \
@@ -227,9 +237,13 @@ impl Peers {
                     let event = LogEvent::WaitingFor { peers: peers.clone() };
                     self.member.logged.log(now, event, out);
                 }
+                let start = match supersedes {
+                    true => "Start".to_owned(),
+                    false => format!("{AS_A_TEST}. Only if their old cluster is lost, start"),
+                };
                 format!(
                     "this node was restored or recovered, and waits for {}, because an absent node may run another \
-                     cluster. Start them with the same backup restored, or with an empty data directory. If one is lost, \
+                     cluster. {start} them with the same backup restored, or with an empty data directory. If one is lost, \
                      remove it from the settings of all others, and move away their directories raftkv.old.N, if any",
                     enumerate(peers)
                 )

@@ -138,7 +138,7 @@ impl Newcomer {
             return Some(format!(
                 "its files belong to cluster {}, but the node at {} has cluster {}, which may have begun on an empty \
                  directory. Do not add this node there, unless that cluster has the right data. Start the other members, or \
-                 run `server recover --salvage` on a copy of this directory",
+                 run `raftkv recover --salvage` on a copy of this directory",
                 own.cluster, list.node.address, formed.cluster
             ));
         }
@@ -210,8 +210,8 @@ impl Newcomer {
                 format!("waiting for an answer from {at} (--join); is a server of the cluster running there?{other}")
             }
             _ if now < self.patient_until => "waiting for an answer of the other members".to_owned(),
-            _ => "no member has answered. Start the other nodes; if they are lost too, stop this node and use `server \
-                  recover` or `server restore`"
+            _ => "no member has answered. Start the other nodes; if they are lost too, stop this node and use `raftkv \
+                  recover` or `raftkv restore`"
                 .to_owned(),
         }
     }
