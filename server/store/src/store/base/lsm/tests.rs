@@ -1,5 +1,7 @@
 //! Tests that need the real engine: files, killed processes, and scans that use deleted tables.
 
+#[cfg(target_os = "linux")]
+mod causes;
 mod damage;
 mod faults;
 mod misplaced;
