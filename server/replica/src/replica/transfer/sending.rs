@@ -102,7 +102,7 @@ impl Sendings {
     /// Parts of the log needed by followers that can continue with this log: from the end of the snapshot
     /// that they are receiving, or from their last entry if they are alive.
     pub(crate) fn needs(&mut self, core: &Core, now: Time, base: Index) -> Vec<Need> {
-        self.forget_delivered(|peer| core.raft.is_caught_up(now, peer));
+        self.forget_delivered(|peer| core.raft.progress(peer).is_none() || core.raft.is_caught_up(now, peer));
         let has = |peer: &PeerProgress| match peer.state {
             ProgressState::Snapshot => self.last(peer.peer).map(|last| last.index),
             ProgressState::Probe | ProgressState::Replicate => {
