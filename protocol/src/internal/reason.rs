@@ -4,7 +4,7 @@
 //! Only this file looks into messages; a new cause is a new variant here. Nodes and clients of other releases read them too, so
 //! `tests/wire/reasons.rs` pins them.
 
-use crate::{ClusterVersion, ErrorCode, Failure, RateLimit};
+use crate::{ClusterVersion, ErrorCode, Failure, RateLimit, Revision};
 
 /// The cause of a failure, or of a remark in a status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +33,8 @@ pub enum Reason {
     TokenFromFile,
     /// The stored cause of a damage is `EIO`.
     ReadError,
+    /// An earlier attempt of the write was applied, but the store has not kept its result. No retry changes that.
+    ResultNotKept,
 }
 
 impl Reason {
@@ -59,6 +61,7 @@ impl Reason {
             Reason::CopiedDirectory => "one data directory is a copy of the other",
             Reason::TokenFromFile => "; the token file is read again for each new connection",
             Reason::ReadError => "(os error 5)",
+            Reason::ResultNotKept => "its result was too large to keep",
         }
     }
 
@@ -67,7 +70,7 @@ impl Reason {
     pub fn is_stated_by(self, text: &str) -> bool {
         match self {
             Reason::CopiedDirectory | Reason::ReadError => text.contains(self.text()),
-            Reason::TokenFromFile => text.ends_with(self.text()),
+            Reason::TokenFromFile | Reason::ResultNotKept => text.ends_with(self.text()),
             _ => text.starts_with(self.text()),
         }
     }
@@ -86,6 +89,7 @@ impl Reason {
             ErrorCode::BadRequest => &[Reason::WrittenTwice],
             ErrorCode::Overloaded => &[Reason::RateLimit, Reason::WatchLimit],
             ErrorCode::PermissionDenied => &[Reason::TokenFromFile],
+            ErrorCode::OutcomeUnknown => &[Reason::ResultNotKept],
             _ => &[],
         };
         // The code of these depends on the request.
@@ -124,6 +128,15 @@ impl Reason {
             Reason::WatchLimit.text()
         );
         Failure::new(ErrorCode::Overloaded, message)
+    }
+
+    /// The failure for [`Reason::ResultNotKept`].
+    #[must_use]
+    pub fn result_not_kept(revision: Revision) -> Failure {
+        let end = Reason::ResultNotKept.text();
+        let message =
+            format!("the request was applied, with the store at revision {revision} afterwards; {end}");
+        Failure::new(ErrorCode::OutcomeUnknown, message)
     }
 
     /// The message for [`Reason::VersionTooLow`].

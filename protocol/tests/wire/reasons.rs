@@ -2,7 +2,9 @@
 //! wire format.
 
 use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{BACKLOG, ClusterVersion, ErrorCode, Failure, LimitScope, RateLimit, WRITTEN_TWICE};
+use raftkv_protocol::{
+    BACKLOG, ClusterVersion, ErrorCode, Failure, LimitScope, RateLimit, Revision, WRITTEN_TWICE,
+};
 
 const DAMAGED: &str =
     "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
@@ -51,6 +53,14 @@ fn each_failure_is_recognised_as_its_reason() {
         (Reason::written_twice(), Reason::WrittenTwice),
         (Reason::rate_limit(&limit), Reason::RateLimit),
         (Reason::watch_limit(2), Reason::WatchLimit),
+        (Reason::result_not_kept(Revision(7)), Reason::ResultNotKept),
+        (
+            Failure::new(
+                ErrorCode::OutcomeUnknown,
+                "the request was applied, with the store at revision 7 afterwards; its result was too large to keep",
+            ),
+            Reason::ResultNotKept,
+        ),
         (
             Failure::new(ErrorCode::BadRequest, too_low),
             Reason::VersionTooLow,

@@ -13,6 +13,7 @@ use raftkv_protocol::ErrorCode;
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::ending::Ending;
+use super::idempotency::{self, IdempotencyKey};
 use super::outgoing::Outgoing;
 use super::reply::{Encoding, Reply};
 pub(super) use super::requests::Requests;
@@ -68,6 +69,7 @@ impl Call {
             login,
             needs: None,
             requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
+            key: IdempotencyKey::of(method.method, fields),
         };
         let is_whole = encoding == Encoding::Json || gzip::is_used(fields);
         Ok(Call {
@@ -96,6 +98,13 @@ impl Call {
         self.session.needs = self.ending.is_endless.then(Arc::default);
         // An `async fn` would keep room for the call twice, and so would each future that is not pinned in place.
         async move {
+            if self.session.key.is_some() {
+                match Box::pin(idempotency::is_possible(&self.session.service)).await {
+                    Ok(true) => {}
+                    Ok(false) => self.session.key = None,
+                    Err(status) => return self.reply.refuse(&status),
+                }
+            }
             let (session, ending) = (&self.session, self.ending);
             let (request, held) = match in_time(session, pin!(self.body.first::<M>(session, true))).await {
                 Ok(request) => request,

@@ -14,8 +14,8 @@ use super::pages::{Page, no_version_2};
 use super::reply::Encoding;
 use super::requests::{RequestBody, discard_refused};
 use super::{
-    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, kv, lease, members, range,
-    snapshot, txn, watch, websocket,
+    Service, auth, cluster, compaction, concurrency, delete, errors, gzip, idempotency, kv, lease, members,
+    range, snapshot, txn, watch, websocket,
 };
 use crate::access::{Caller, Login, audit};
 use crate::internal::{Gate, Outage};
@@ -105,6 +105,9 @@ methods! {
         Leader ["election/leader"] unary concurrency::leader;
         Observe ["election/observe"] server_stream concurrency::observe;
         Resign ["election/resign"] unary concurrency::resign;
+    }
+    "raftkv.Idempotency" {
+        Check ["idempotency/check"] unary idempotency::check;
     }
     "grpc.health.v1.Health" {
         Check [] unary cluster::health;

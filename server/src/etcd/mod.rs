@@ -16,7 +16,7 @@
 //! compaction.rs   Compact                            delete.rs   DeleteRange
 //! auth.rs         users, roles and logins            members.rs  the list of members, and its changes
 //! snapshot.rs     Snapshot, in etcd's format      pieces.rs   large responses
-//! last_deletes.rs the deletes in a snapshot
+//! last_deletes.rs the deletes in a snapshot          idempotency.rs  writes that are safe to repeat
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP threads.
 //!
@@ -41,6 +41,7 @@ mod delete;
 mod ending;
 mod errors;
 mod gzip;
+mod idempotency;
 mod key_counts;
 mod kv;
 mod last_deletes;

@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::call::login_refused;
 use super::ending::RIGHTS_CHANGED;
+use super::idempotency::IdempotencyKey;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Login, Meter, audit};
@@ -240,6 +241,8 @@ pub(super) struct Session {
     pub(super) needs: Option<Arc<Mutex<CallNeeds>>>,
     /// The client has sent `hasleader`: it wants an error from a node without a leader.
     pub(super) requires_leader: bool,
+    /// The client's name for the one write of this call.
+    pub(super) key: Option<Arc<IdempotencyKey>>,
 }
 
 impl Session {
@@ -458,10 +461,12 @@ impl Session {
     }
 
     fn request(&self, command: &Command<'_>) -> Result<Request> {
-        // No call of etcd has an idempotency key of its client.
-        CheckedCommand::new(command, self.limits())
-            .map(|command| Request::Write(command.with_key_of_node()))
-            .map_err(errors::of_write)
+        let command = CheckedCommand::new(command, self.limits()).map_err(errors::of_write)?;
+        Ok(Request::Write(match &self.key {
+            Some(key) => key.wrap(&command, self.limits()).map_err(errors::of_write)?,
+            // Locks and elections make keys of their own.
+            None => command.with_key_of_node(),
+        }))
     }
 
     /// Sends a request at once, if the client is permitted to.

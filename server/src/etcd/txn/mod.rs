@@ -105,6 +105,8 @@ async fn write(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
     };
     let mut responses = Responses::new(session, dialect);
     let compacted = responses.read_past(request).await?;
+    // A repetition after a compaction must be the same command, so under a key only the store judges the reads.
+    let compacted = if session.key.is_some() { 0 } else { compacted };
     let mut encoder = Encoder::new(dialect).compacted_up_to(compacted);
     let parts = encoder.parts(request)?;
     let txn = encoder.translate(request, &parts)?;

@@ -88,7 +88,10 @@ impl<'r> Responses<'r> {
         self.before = Revision(result.revision.0 - u64::from(changes(&result.results)));
         self.revision = self.before;
         let response = self.of_txn(txn, result.branch, result.results).await;
-        response.map_err(|status| match self.before < self.after {
+        // A repetition under a key gets the same result. So it is safe, but helps only if this node was the problem.
+        let has_key = self.session.key.is_some();
+        response.map_err(|status| match has_key || self.before < self.after {
+            true if has_key && status.code == Code::Unavailable => errors::TIMED_OUT,
             true => applied(self.after, &status),
             false if status == errors::COMPACTED => errors::TIMED_OUT,
             false => status,

@@ -47,6 +47,20 @@ fn a_key_belongs_to_its_user_whatever_the_roles_are() {
 }
 
 #[test]
+fn a_key_of_the_etcd_api_belongs_to_its_user_whatever_the_token_is() {
+    let (cluster, [guest, billing]) = with_users();
+    let second = ok(as_root(&cluster, "token issue guest"));
+    let grant = |token: &str| {
+        let key = [("idempotency-key", "worker-1")];
+        post(&cluster, token, &key, "/v3/lease/grant", &json!({"TTL": 3600}))["ID"].take()
+    };
+    let first = grant(&guest);
+    assert_eq!(grant(second.trim()), first);
+    assert_ne!(grant(&billing), first);
+    assert_eq!(holding(&cluster, "guest")["idempotency_keys"], 1);
+}
+
+#[test]
 fn a_key_can_have_a_shorter_time() {
     let (cluster, [guest, _]) = with_users();
     let [short, usual] = ["short", "usual"].map(|key| ("idempotency-key", key));

@@ -10,6 +10,7 @@ mod deletes;
 mod gateway;
 mod gzip;
 mod health;
+mod idempotency;
 mod kv;
 mod leases;
 mod limits;

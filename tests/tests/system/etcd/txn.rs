@@ -366,6 +366,10 @@ fn version_1_serves_what_a_native_transaction_can_express() {
             key: "a",
             ignore_value: true
         });
+        // This version ignores an idempotency key, and says so.
+        let etcd = etcd.with_key("the same");
+        let refusal = etcd.check_idempotency().await.unwrap_err();
+        assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
         etcd.call::<Done>("KV/Put", touch.clone()).await.unwrap();
         let guarded = |key| {
             nested(message!(TxnRequest {

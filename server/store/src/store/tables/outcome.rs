@@ -1,5 +1,6 @@
 //! Results of commands, stored so that a retried command gets the same answer.
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Answer, ErrorCode, Failure, LeaseId, Revision, SessionId, TxnResult};
 use serde::{Deserialize, Serialize};
 
@@ -102,12 +103,7 @@ impl Kept {
         match self {
             Kept::Put(revision) => Ok(Answer::Put { revision: *revision }),
             Kept::Refusal(code, message) => Err(Failure::new(*code, &**message)),
-            Kept::TooLarge(revision) => Err(Failure::new(
-                ErrorCode::OutcomeUnknown,
-                format!(
-                    "the request was applied, with the store at revision {revision} afterwards; its result was too large to keep"
-                ),
-            )),
+            Kept::TooLarge(revision) => Err(Reason::result_not_kept(*revision)),
             Kept::Encoded(encoded) => {
                 let decoded =
                     postcard::from_bytes(encoded).expect("a stored result was encoded or checked here");

@@ -1,0 +1,148 @@
+//! Writes with the metadata `idempotency-key`.
+
+use raftkv_etcd::messages::*;
+use raftkv_etcd::{Code, Status};
+use raftkv_harness::{Deadline, agent, block_on, eventually, post};
+use serde_json::Value;
+
+use super::{Etcd, filled, message};
+use crate::start_nodes;
+
+impl Etcd {
+    /// A client that sends this key with each call.
+    pub(super) fn with_key(&self, key: &str) -> Etcd {
+        let mut etcd = self.clone();
+        etcd.0.metadata.insert("idempotency-key", key.parse().unwrap());
+        etcd
+    }
+
+    pub(super) async fn check_idempotency(&self) -> Result<Empty, Status> {
+        self.0.call("/raftkv.Idempotency/Check", &Empty {}).await
+    }
+}
+
+fn put(key: &'static str) -> RequestOp {
+    message!(RequestOp {
+        request_put: message!(PutRequest { key: key })
+    })
+}
+
+fn read(range: RangeRequest) -> RequestOp {
+    message!(RequestOp { request_range: range })
+}
+
+/// Makes one write of each kind. Returns the responses, of whose headers only the revision is left.
+async fn write_all(etcd: &Etcd) -> (PutResponse, TxnResponse, DeleteRangeResponse, i64, i64) {
+    let revision = |header: Option<ResponseHeader>| {
+        Some(message!(ResponseHeader {
+            revision: header.unwrap().revision
+        }))
+    };
+    let grant = message!(LeaseGrantRequest { ttl: 600 });
+    let lease: LeaseResponse = etcd.with_key("1").call("Lease/LeaseGrant", grant).await.unwrap();
+    let leased = message!(PutRequest {
+        key: "a",
+        lease: lease.id,
+        prev_kv: true
+    });
+    let mut replaced: PutResponse = etcd.with_key("2").call("KV/Put", leased).await.unwrap();
+    let create = message!(TxnRequest {
+        compare: [message!(Compare { key: "b" })],
+        success: [put("b")]
+    });
+    let mut created: TxnResponse = etcd.with_key("3").call("KV/Txn", create).await.unwrap();
+    etcd.with_key("4").put("c", "").await;
+    let delete = message!(DeleteRangeRequest {
+        key: "c",
+        prev_kv: true
+    });
+    let mut deleted: DeleteRangeResponse = etcd.with_key("5").call("KV/DeleteRange", delete).await.unwrap();
+    let revoker = etcd.with_key("6");
+    let revoked: Done = revoker
+        .call("Lease/LeaseRevoke", Lease { id: lease.id })
+        .await
+        .unwrap();
+    for header in [&mut replaced.header, &mut created.header, &mut deleted.header] {
+        *header = revision(header.take());
+    }
+    let revoked_at = revoked.header.unwrap().revision;
+    (replaced, created, deleted, lease.id, revoked_at)
+}
+
+#[test]
+fn another_node_gives_a_repeated_write_its_first_response_after_the_loss_of_the_leader() {
+    let mut cluster = start_nodes(3);
+    let leader = cluster.wait_for_leader(Deadline::seconds(60));
+    let first = block_on(async {
+        let etcd = Etcd::of(&cluster, leader).await;
+        etcd.check_idempotency().await.unwrap();
+        etcd.put("a", "old").await;
+        write_all(&etcd).await
+    });
+    assert!(first.0.prev_kv.is_some() && first.1.succeeded && first.2.deleted == 1);
+    cluster.node_mut(leader).kill9();
+    let next = cluster.wait_for_leader(Deadline::seconds(60));
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 3 - leader - next).await;
+        assert_eq!(write_all(&etcd).await, first);
+        let other = message!(PutRequest { key: "other" });
+        let refused = etcd.with_key("4").call::<Done>("KV/Put", other).await;
+        assert_eq!(refused.unwrap_err().code, Code::FailedPrecondition);
+        assert_eq!(etcd.put("z", "").await, first.4 + 1, "nothing was written again");
+    });
+}
+
+#[test]
+fn the_gateway_takes_a_key_and_its_time_in_both_spellings() {
+    let cluster = start_nodes(1);
+    let put = |prefix: &str, key: &str, seconds: &str| {
+        let request = agent()
+            .post(cluster.url(0, "/v3/kv/put"))
+            .header(format!("{prefix}Idempotency-Key"), key)
+            .header(format!("{prefix}Idempotency-TTL"), seconds);
+        let mut response = request.send(r#"{"key":"aw=="}"#).unwrap();
+        let body: Value = serde_json::from_slice(&response.body_mut().read_to_vec().unwrap()).unwrap();
+        body["header"]["revision"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(post(&cluster.url(0, "/v3/idempotency/check"), "{}").status, 200);
+    assert_eq!(put("", "long", "600"), "2");
+    assert_eq!(put("Grpc-Metadata-", "short", "1"), "3");
+    eventually("the short key expires", || put("", "short", "600") == "4");
+    assert_eq!(put("Grpc-Metadata-", "long", "600"), "2");
+}
+
+#[test]
+fn a_repeated_write_whose_response_is_lost_gets_a_final_error_which_says_that_it_was_applied() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        etcd.fill(10, 10_000).await;
+        let old = etcd.put("a", "old").await;
+        let past = message!(RangeRequest {
+            key: "a",
+            revision: old
+        });
+        // The first response is too large to store. The second one needs history, which is compacted below.
+        let writes = [("large", filled()), ("past", past)].map(|(key, range)| {
+            let txn = message!(TxnRequest {
+                success: [put("b"), read(range)]
+            });
+            (etcd.with_key(key), txn)
+        });
+        for (keyed, txn) in &writes {
+            keyed.call::<TxnResponse>("KV/Txn", txn.clone()).await.unwrap();
+        }
+        let last = etcd.put("a", "new").await;
+        let compaction = message!(CompactionRequest { revision: last });
+        etcd.call::<Done>("KV/Compact", compaction).await.unwrap();
+        for (keyed, txn) in writes {
+            let status = keyed.call::<TxnResponse>("KV/Txn", txn).await.unwrap_err();
+            assert_eq!(status.code, Code::Unknown, "{status}");
+            assert!(
+                status.message.starts_with("raftkv: the write was applied"),
+                "{status}"
+            );
+        }
+        assert_eq!(etcd.put("z", "").await, last + 1, "nothing was written again");
+    });
+}
