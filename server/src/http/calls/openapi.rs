@@ -293,6 +293,26 @@ mod tests {
         }
     }
 
+    #[test]
+    fn each_number_has_64_bits() {
+        let (mut values, mut numbers) = (vec![description()], 0);
+        while let Some(value) = values.pop() {
+            let kinds = value["type"].to_string();
+            for (kind, width) in [("\"integer\"", "int64"), ("\"number\"", "double")] {
+                if !value["type"].is_object() && kinds.contains(kind) {
+                    assert_eq!(value["format"], width, "{value}");
+                    numbers += 1;
+                }
+            }
+            match value {
+                Value::Object(fields) => values.extend(fields.into_values()),
+                Value::Array(items) => values.extend(items),
+                _ => {}
+            }
+        }
+        assert!(numbers > 100, "{numbers}");
+    }
+
     /// utoipa adds the comment of an inlined field as a second schema of the type `object`, which no string can match.
     #[test]
     fn no_value_must_match_several_schemas() {

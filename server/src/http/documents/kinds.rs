@@ -9,7 +9,9 @@ use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_protocol::{Address, KeySpan, LeaseId, NodeName, Relation};
 use serde::{Serialize, Serializer};
-use utoipa::openapi::schema::{ArrayBuilder, Object, ObjectBuilder, OneOfBuilder, Schema, SchemaType, Type};
+use utoipa::openapi::schema::{
+    ArrayBuilder, KnownFormat, Object, ObjectBuilder, OneOfBuilder, Schema, SchemaFormat, SchemaType, Type,
+};
 use utoipa::openapi::{Ref, RefOr};
 
 use super::super::number::Seconds;
@@ -116,9 +118,16 @@ pub(in crate::http) trait Kind {
     }
 }
 
-/// The schema of a plain value.
+/// The schema of a plain value. A number names its width, because generators of clients otherwise choose 32 bits.
 pub(in crate::http) fn plain(kind: Type, about: &str) -> RefOr<Schema> {
-    let object = ObjectBuilder::new().schema_type(kind);
+    let width = match kind {
+        Type::Integer => Some(KnownFormat::Int64),
+        Type::Number => Some(KnownFormat::Double),
+        _ => None,
+    };
+    let object = ObjectBuilder::new()
+        .schema_type(kind)
+        .format(width.map(SchemaFormat::KnownFormat));
     object.description(Some(about)).into()
 }
 
