@@ -1,5 +1,6 @@
 //! Mirrors: local copies of a range of keys that follow a watch.
 
+mod bounds;
 mod follower;
 
 use std::collections::BTreeMap;
@@ -12,6 +13,7 @@ use tokio::sync::watch;
 
 use crate::client::Client;
 use crate::error::Error;
+use bounds::Bounds;
 use follower::{Follower, State};
 
 /// Copy of a range of keys in memory; see [`Client::mirror`]. Clones share the copy and its task, which ends
@@ -31,6 +33,7 @@ pub struct Mirror {
 pub struct MirrorView {
     records: Arc<BTreeMap<Bytes, Record>>,
     revision: Revision,
+    bounds: Arc<Bounds>,
 }
 
 impl Client {
@@ -126,10 +129,15 @@ impl MirrorView {
         self.revision
     }
 
-    /// Returns the record of a key. The key includes the prefix.
+    /// Returns the record of a key. The key includes the prefix. A key outside of the mirror's range is always
+    /// missing, and the first such read logs a warning.
     #[must_use]
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&Record> {
-        self.records.get(key.as_ref())
+        let record = self.records.get(key.as_ref());
+        if record.is_none() {
+            self.bounds.note_missing(key.as_ref());
+        }
+        record
     }
 
     /// Returns all records, ordered by key.

@@ -9,7 +9,7 @@ use raftkv_protocol::{ErrorCode, KeySpan, KeyValue, Record, WatchEvent};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::MirrorView;
+use super::{Bounds, MirrorView};
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::Error;
@@ -40,7 +40,7 @@ impl State {
 
 pub(super) struct Follower {
     client: Client,
-    span: KeySpan,
+    bounds: Arc<Bounds>,
     watch: Watch,
     state: watch::Sender<State>,
 }
@@ -51,7 +51,8 @@ impl Follower {
         client: Client,
         span: KeySpan,
     ) -> Result<(Follower, watch::Receiver<State>), Error> {
-        let (view, watch) = snapshot(&client, &span).await?;
+        let bounds = Arc::new(Bounds::new(span));
+        let (view, watch) = snapshot(&client, &bounds).await?;
         let (state, receiver) = watch::channel(State {
             view,
             updates: 0,
@@ -61,7 +62,7 @@ impl Follower {
         Ok((
             Follower {
                 client,
-                span,
+                bounds,
                 watch,
                 state,
             },
@@ -123,7 +124,7 @@ impl Follower {
         let mut backoff = Backoff::new(RELOAD_FIRST, RELOAD_LONGEST);
         loop {
             sleep(backoff.next(fastrand::u32(..))).await;
-            match snapshot(&self.client, &self.span).await {
+            match snapshot(&self.client, &self.bounds).await {
                 Ok((view, watch)) if !lags(&watch, &self.watch) => {
                     self.watch = watch;
                     self.state.send_modify(|state| {
@@ -147,8 +148,8 @@ impl Follower {
 }
 
 /// Reads all keys, and returns them with the watch of their later changes.
-async fn snapshot(client: &Client, span: &KeySpan) -> Result<(MirrorView, Watch), Error> {
-    let watch = client.watch(span.clone()).from_snapshot();
+async fn snapshot(client: &Client, bounds: &Arc<Bounds>) -> Result<(MirrorView, Watch), Error> {
+    let watch = client.watch(bounds.span.clone()).from_snapshot();
     let mut watch = watch.progress(client.silence().heartbeat).stream();
     let mut records = BTreeMap::new();
     // A watch has a time-out until its first item, and none afterwards.
@@ -158,8 +159,12 @@ async fn snapshot(client: &Client, span: &KeySpan) -> Result<(MirrorView, Watch)
             WatchItem::SnapshotBegin => records.clear(),
             WatchItem::Current(kv) => insert(&mut records, kv),
             WatchItem::SnapshotEnd(revision) => {
-                let records = Arc::new(records);
-                return Ok((MirrorView { records, revision }, watch));
+                let view = MirrorView {
+                    records: Arc::new(records),
+                    revision,
+                    bounds: Arc::clone(bounds),
+                };
+                return Ok((view, watch));
             }
             WatchItem::Change(_) | WatchItem::Gap | WatchItem::Progress(_) => {}
         }
