@@ -31,7 +31,7 @@ const DEFAULT_CONNECTIONS: NonZeroUsize = NonZeroUsize::MIN;
 #[must_use]
 pub struct ClientBuilder {
     endpoints: Vec<String>,
-    timeout: Duration,
+    timeout: Option<Duration>,
     connections: NonZeroUsize,
     attempts: Attempts,
     writes: Writes,
@@ -57,7 +57,7 @@ impl ClientBuilder {
     pub(crate) fn new() -> ClientBuilder {
         ClientBuilder {
             endpoints: Vec::new(),
-            timeout: DEFAULT_TIMEOUT,
+            timeout: None,
             connections: DEFAULT_CONNECTIONS,
             attempts: Attempts::default(),
             writes: Writes::default(),
@@ -77,9 +77,10 @@ impl ClientBuilder {
         self
     }
 
-    /// Sets the maximum duration of a request, including all attempts. Default: 5 s; maximum: one day.
+    /// Sets the maximum duration of a request, including all attempts. Maximum: one day. The default is 5 s,
+    /// which a new client counts from the first answer to the lookup of its endpoints' names.
     pub fn timeout(mut self, timeout: Duration) -> ClientBuilder {
-        self.timeout = timeout.min(LONGEST_TIMEOUT);
+        self.timeout = Some(timeout.min(LONGEST_TIMEOUT));
         self
     }
 
@@ -180,7 +181,7 @@ impl ClientBuilder {
             Some(setting) => Some(Credentials::Token(Arc::new(TokenSource::open(setting)?))),
             None => self.password.map(Credentials::Password),
         };
-        Ok(Client::new(
+        let client = Client::new(
             &endpoints,
             Dialling {
                 connections: self.connections,
@@ -190,9 +191,13 @@ impl ClientBuilder {
                 home: Home::default(),
             },
             self.attempts,
-            self.timeout,
+            self.timeout.unwrap_or(DEFAULT_TIMEOUT),
             self.writes,
-        ))
+        );
+        Ok(match self.timeout {
+            Some(_) => client,
+            None => client.with_default_timeout(),
+        })
     }
 }
 

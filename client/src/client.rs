@@ -21,6 +21,7 @@ use crate::endpoint::{Dialling, Endpoint, LaneSender};
 use crate::endpoints::{Endpoints, Preference};
 use crate::error::{Applied, Error};
 use crate::into_bytes::{IntoBytes, bytes};
+use crate::names::FirstLookup;
 use crate::per_runtime::PerRuntime;
 use crate::range::Range;
 use crate::request::{Delete, Get, NO_LIMITS};
@@ -51,10 +52,13 @@ const DIRECT_REDIRECTS: u32 = 3;
 pub struct Client {
     shared: Arc<Shared>,
     timeout: Duration,
+    /// The program has set no time-out, so requests may first wait for [`Shared::first_lookup`].
+    has_default_timeout: bool,
 }
 
 #[derive(Debug)]
 struct Shared {
+    first_lookup: FirstLookup,
     endpoints: Mutex<Endpoints>,
     attempts: Attempts,
     silence: Silence,
@@ -149,6 +153,7 @@ impl Client {
         let endpoints = Mutex::new(Endpoints::new(given, dialling));
         Client {
             shared: Arc::new(Shared {
+                first_lookup: FirstLookup::new(given),
                 endpoints,
                 attempts,
                 silence,
@@ -156,7 +161,39 @@ impl Client {
                 waiters: Waiters::default(),
             }),
             timeout,
+            has_default_timeout: false,
         }
+    }
+
+    /// Lets the time-out begin after the first lookup of the endpoints.
+    pub(crate) fn with_default_timeout(self) -> Client {
+        Client {
+            has_default_timeout: true,
+            ..self
+        }
+    }
+
+    /// Returns whether the time-out of a request would not begin yet.
+    #[inline]
+    pub(crate) fn awaits_first_lookup(&self) -> bool {
+        self.has_default_timeout && self.shared.first_lookup.is_pending()
+    }
+
+    /// Waits for the moment from which the time-out counts, for a caller with a time limit of its own. Unstable.
+    #[doc(hidden)]
+    pub async fn await_first_lookup(&self) {
+        if self.awaits_first_lookup() {
+            self.first_lookup().await;
+        }
+    }
+
+    /// Returns the time that it has waited. It is boxed, because each request contains this future.
+    fn first_lookup(&self) -> impl Future<Output = Duration> {
+        Box::pin(async {
+            let begun = Instant::now();
+            self.shared.first_lookup.wait().await;
+            begun.elapsed()
+        })
     }
 
     /// Returns a clone with another [time-out](ClientBuilder::timeout), for one request or many:
@@ -166,6 +203,7 @@ impl Client {
         Client {
             shared: Arc::clone(&self.shared),
             timeout: timeout.min(LONGEST_TIMEOUT),
+            has_default_timeout: false,
         }
     }
 
@@ -322,6 +360,7 @@ impl Client {
         let Some(sessions) = &self.shared.sessions else {
             return self.execute(Request::Write(command)).await;
         };
+        self.await_first_lookup().await;
         // The number belongs to the current runtime: a write that is stuck with its runtime must not delay
         // the writes of others.
         let sessions = sessions.with(Arc::default, Arc::clone);
@@ -375,8 +414,11 @@ impl Client {
         asked: &Asked,
         kind: Kind,
         request: Request,
-        deadline: Instant,
+        mut deadline: Instant,
     ) -> Result<(Answer, Arc<Endpoint>), Error> {
+        if self.awaits_first_lookup() {
+            deadline += self.first_lookup().await;
+        }
         let timeout = self.timeout;
         let mut patience = Patience::new(kind.last_start(deadline, timeout), self.shared.attempts);
         loop {

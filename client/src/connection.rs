@@ -29,6 +29,7 @@ use tokio::net::TcpStream;
 use tokio::time;
 use tokio_util::codec::Decoder;
 
+use crate::names;
 use crate::url::{Url, host_and_port};
 
 /// Buffer space for each read: enough for some two hundred answers with values of 256 bytes.
@@ -188,21 +189,19 @@ impl Connection {
         token: Option<&Token>,
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
-        let opening = async {
-            let addresses = Addresses::resolve(&host_and_port(&address)).await;
-            let addresses = addresses.map_err(|source| ConnectionError::Connect {
-                address: address.clone(),
-                source,
-            })?;
-            Connection::open_one(&address, &addresses, tls, token, None, timeout).await
-        };
-        match time::timeout(timeout, opening).await {
-            Ok(outcome) => outcome,
-            Err(_) => Err(ConnectionError::ConnectTimedOut {
-                address,
-                after: timeout,
-            }),
-        }
+        let begun = time::Instant::now();
+        let addresses = time::timeout(timeout, names::resolve(&address)).await;
+        let addresses = addresses.unwrap_or_else(|_| Err(names::late()));
+        let addresses = addresses.map_err(|source| ConnectionError::Connect {
+            address: address.clone(),
+            source,
+        })?;
+        let opening = Connection::open_one(&address, &addresses, tls, token, None, timeout);
+        let opened = time::timeout(timeout.saturating_sub(begun.elapsed()), opening).await;
+        opened.unwrap_or(Err(ConnectionError::ConnectTimedOut {
+            address,
+            after: timeout,
+        }))
     }
 
     /// Connects to the first of the server's addresses that answers. `timeout` applies to each address. A node of

@@ -7,7 +7,6 @@
 //! unsent request is skipped, and the slot of a sent one is freed by the answer or the deadline.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -26,6 +25,7 @@ use crate::departures::Departures;
 use crate::endpoint::Dialling;
 use crate::in_flight::InFlight;
 use crate::login::{Credentials, NotOpened};
+use crate::names;
 
 /// Maximum number of requests in flight on a connection. Further requests wait in the task's queue, and then
 /// with their callers.
@@ -162,21 +162,21 @@ impl Lane {
             address: address.clone(),
             source,
         };
-        let unresolved = || {
-            let message = "the name is not resolved yet; the resolver has not answered";
-            failed(io::Error::new(io::ErrorKind::TimedOut, message))
-        };
-        let resolving = async {
-            sleep_until(not_before).await;
-            Addresses::resolve(&crate::url::host_and_port(&address)).await
-        };
-        let addresses = match self.meanwhile(resolving, unresolved).await? {
-            Ok(addresses) => self.last_peer.into_iter().fold(addresses, Addresses::ending_with),
-            Err(source) => return Ok(Err(failed(source))),
-        };
         let unconnected = || ConnectionError::ConnectTimedOut {
             address: address.clone(),
             after: silence.connecting,
+        };
+        let expired = &Undelivered::ExpiredUnsent;
+        self.meanwhile(sleep_until(not_before), unconnected, expired)
+            .await?;
+        let unresolved = || failed(names::late());
+        let late = Undelivered::NotSent(Arc::new(unresolved()));
+        let addresses = match self
+            .meanwhile(names::resolve(&address), unresolved, &late)
+            .await?
+        {
+            Ok(addresses) => self.last_peer.into_iter().fold(addresses, Addresses::ending_with),
+            Err(source) => return Ok(Err(failed(source))),
         };
         let open = |token: Option<Token>| {
             let (address, addresses, tls, cluster) = (&address, &addresses, tls.as_deref(), home.expected());
@@ -199,7 +199,7 @@ impl Lane {
                 Some(Credentials::Password(login)) => login.connect(open).await,
             }
         };
-        Ok(match self.meanwhile(connecting, unconnected).await? {
+        Ok(match self.meanwhile(connecting, unconnected, expired).await? {
             Ok(connection) => {
                 home.note(connection.cluster());
                 Ok(connection)
@@ -215,11 +215,13 @@ impl Lane {
     }
 
     /// Waits for a step of connecting, while new calls are accepted and deadlines enforced. Calls that have
-    /// waited for too long fail, so that another server can be tried; the step continues.
+    /// waited for too long fail, so that another server can be tried; the step continues. A call whose
+    /// deadline passes gets `expired`.
     async fn meanwhile<T>(
         &mut self,
         step: impl Future<Output = T>,
         overdue: impl Fn() -> ConnectionError,
+        expired: &Undelivered,
     ) -> Result<T, NobodyCalls> {
         let patience = self.dialling.silence.connecting;
         let mut overdue_at = self.not_before.max(Instant::now()) + patience;
@@ -227,13 +229,14 @@ impl Lane {
         loop {
             let (deadline, has_room) = (self.next_deadline, self.has_room());
             tokio::select! {
+                biased;
                 outcome = &mut step => return Ok(outcome),
-                gathered = self.gather(), if has_room => gathered?,
-                () = reached(deadline) => { let _nothing_is_in_flight = self.expire(); }
+                () = reached(deadline) => { let _nothing_is_in_flight = self.expire_with(expired); }
                 () = sleep_until(overdue_at) => {
                     self.fail_waiting(&Arc::new(overdue()));
                     overdue_at += patience;
                 }
+                gathered = self.gather(), if has_room => gathered?,
             }
         }
     }
@@ -390,9 +393,13 @@ impl Lane {
     /// been silent for too long, counted from the first unanswered request: such a connection is dead, even
     /// if the operating system still reports it as open.
     fn expire(&mut self) -> ControlFlow<ConnectionError> {
+        self.expire_with(&Undelivered::ExpiredUnsent)
+    }
+
+    fn expire_with(&mut self, unsent: &Undelivered) -> ControlFlow<ConnectionError> {
         let now = Instant::now();
         for call in self.waiting.extract_if(.., |call| call.deadline <= now) {
-            call.waiter.deliver(Err(Undelivered::ExpiredUnsent));
+            call.waiter.deliver(Err(unsent.clone()));
         }
         let expired = self.in_flight.remove_where(|sent| sent.deadline <= now);
         let limit = self.dialling.silence.connection;
@@ -517,7 +524,11 @@ mod tests {
             address: Address::from("db.example:7001"),
         };
         // The resolver answers only after the call has failed.
-        let resolved = timeout(PATIENCE, lane.meanwhile(delivery, overdue)).await;
+        let resolved = timeout(
+            PATIENCE,
+            lane.meanwhile(delivery, overdue, &Undelivered::ExpiredUnsent),
+        )
+        .await;
         assert!(matches!(resolved, Ok(Ok(Ok(Err(Undelivered::NotSent(_)))))));
     }
 

@@ -112,6 +112,7 @@ mod login;
 mod members;
 mod mirror;
 mod moment;
+mod names;
 #[doc(hidden)]
 pub mod numbering;
 mod per_runtime;

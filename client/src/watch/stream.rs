@@ -189,6 +189,9 @@ impl Watch {
     fn open(&mut self) {
         let now = Instant::now();
         let patience = self.client.time_out();
+        if self.client.awaits_first_lookup() {
+            self.give_up_at = None;
+        }
         self.give_up_at.get_or_insert(now + patience);
         let endpoint = self.client.endpoint_and_learn(Preference::Lasting, now);
         let number = WatchNumber(LAST_NUMBER.fetch_add(1, Ordering::Relaxed));

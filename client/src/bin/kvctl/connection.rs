@@ -14,6 +14,9 @@ use raftkv_client::{Client, ClientBuilder, Consistency, Error, Writes};
 use crate::output::Format;
 use password::LoginOptions;
 
+/// The default of `--timeout`, and of the library.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// Options of every command, accepted before or after its name.
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Global options")]
@@ -59,6 +62,14 @@ impl From<ReadConsistency> for Consistency {
     }
 }
 
+/// Sets a time-out. The default is left to the library, which begins it after the first lookup of the endpoints.
+fn with_timeout(builder: ClientBuilder, timeout: Duration) -> ClientBuilder {
+    match timeout == DEFAULT_TIMEOUT {
+        true => builder,
+        false => builder.timeout(timeout),
+    }
+}
+
 impl Options {
     /// Returns the servers to connect to first.
     pub(crate) fn endpoints(&self) -> Vec<String> {
@@ -81,7 +92,7 @@ impl Options {
             .attempts(attempts)
             .wait_for_leader()
             .writes(Writes::AtMostOnce);
-        builder.timeout(self.timeout.max(least)).build()
+        with_timeout(builder, self.timeout.max(least)).build()
     }
 
     /// Returns a client for commands that survive failures: it retries until the time-out, and sends a write
@@ -91,9 +102,7 @@ impl Options {
     }
 
     fn builder(&self) -> ClientBuilder {
-        self.secured_builder()
-            .endpoints(self.endpoints())
-            .timeout(self.timeout)
+        with_timeout(self.secured_builder().endpoints(self.endpoints()), self.timeout)
     }
 
     /// Returns a builder with the certificates and the token or password, but without endpoints.

@@ -38,13 +38,15 @@ where
 {
     let asking = FuturesUnordered::new();
     for address in addresses {
-        let builder = builder()
+        let builder = super::with_timeout(builder(), options.timeout)
             .endpoints([address.as_str()])
-            .timeout(options.timeout)
             .attempts(NonZeroUsize::MIN);
         let client = builder.build()?;
-        let answer = ask(client);
-        asking.push(async move { (address, answer.await) });
+        let answer = ask(client.clone());
+        asking.push(async move {
+            client.await_first_lookup().await;
+            (address, answer.await)
+        });
     }
     Ok(asking.collect().await)
 }

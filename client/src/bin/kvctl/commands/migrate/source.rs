@@ -137,7 +137,12 @@ impl Dialler {
         for _ in 0..self.endpoints.len() {
             let address = self.endpoints[0].address.clone();
             self.endpoints.rotate_left(1);
-            match timeout(CONNECT_TIMEOUT, self.open(&address)).await {
+            // The lookup has a time limit of its own, because a silent name server would use up this one.
+            let opened = match Addresses::resolve(&address).await {
+                Ok(addresses) => timeout(CONNECT_TIMEOUT, self.open(&address, &addresses)).await,
+                Err(error) => Ok(Err(error.into())),
+            };
+            match opened {
                 Ok(Ok(channel)) => return Ok(channel),
                 Ok(Err(error)) => reasons.push(format!("{address}: {error}")),
                 Err(_) => reasons.push(format!("{address}: no answer within {CONNECT_TIMEOUT:?}")),
@@ -150,11 +155,8 @@ impl Dialler {
         Err(Status::new(Code::Unavailable, message))
     }
 
-    async fn open(&self, address: &str) -> Result<Channel, Box<dyn Error>> {
-        let tcp = Addresses::resolve(address)
-            .await?
-            .race(TcpStream::connect)
-            .await?;
+    async fn open(&self, address: &str, addresses: &Addresses) -> Result<Channel, Box<dyn Error>> {
+        let tcp = addresses.race(TcpStream::connect).await?;
         tcp.set_nodelay(true)?;
         // One type for both streams, because HTTP/2 is compiled again for each type.
         let (stream, scheme) = match &self.tls {

@@ -1,0 +1,176 @@
+//! Lookups of host names, shared by all clients of the process.
+//!
+//! A resolver needs seconds when its first name server is down, and fails while all are. So a lookup outlives the
+//! attempt that began it, and if its answer is late or missing, the last good one is used. Each lookup has a thread of its
+//! own: a runtime would wait for a blocking task when the program ends.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
+use std::time::Duration;
+
+use raftkv_protocol::Address;
+use raftkv_tls::{Addresses, RESOLUTION_TIMEOUT};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::url::host_and_port;
+
+/// Time limit for a new answer if an older one is known.
+const FRESH_TIMEOUT: Duration = Duration::from_millis(100);
+
+type Names = BTreeMap<String, Name>;
+
+static NAMES: LazyLock<watch::Sender<Names>> = LazyLock::new(watch::Sender::default);
+
+#[derive(Default)]
+struct Name {
+    /// The last answer that had addresses, without their port.
+    last_good: Vec<SocketAddr>,
+    last_failure: Option<(io::ErrorKind, String)>,
+    is_asked: bool,
+}
+
+/// What an endpoint names.
+enum Target {
+    Socket(SocketAddr),
+    Host(String, u16),
+}
+
+impl Target {
+    fn of(address: &Address) -> io::Result<Target> {
+        let text = host_and_port(address);
+        if let Ok(socket) = text.parse() {
+            return Ok(Target::Socket(socket));
+        }
+        let parts = text.rsplit_once(':');
+        let host = parts.and_then(|(host, port)| Some(Target::Host(host.to_owned(), port.parse().ok()?)));
+        host.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the address is not host:port"))
+    }
+}
+
+/// The error of a call whose time has passed during a lookup.
+pub(crate) fn late() -> io::Error {
+    let message = "the lookup of the host name has not been answered; check the name servers";
+    io::Error::new(io::ErrorKind::TimedOut, message)
+}
+
+/// The addresses of an endpoint, in the order in which to try them.
+pub(crate) async fn resolve(address: &Address) -> io::Result<Addresses> {
+    let (host, port) = match Target::of(address)? {
+        Target::Socket(socket) => return Ok(Addresses::new(vec![socket]).expect("one address")),
+        Target::Host(host, port) => (host, port),
+    };
+    let is_known = has_addresses(&NAMES.borrow(), &host);
+    ask(&host);
+    let patience = if is_known {
+        FRESH_TIMEOUT
+    } else {
+        RESOLUTION_TIMEOUT
+    };
+    let _late = timeout(patience, until(|names| !names[&host].is_asked)).await;
+    let names = NAMES.borrow();
+    let name = &names[&host];
+    let mut found = name.last_good.clone();
+    found.iter_mut().for_each(|socket| socket.set_port(port));
+    Addresses::new(found).ok_or_else(|| match &name.last_failure {
+        Some((kind, cause)) => {
+            io::Error::new(*kind, format!("the lookup of the host name has failed: {cause}"))
+        }
+        None => late(),
+    })
+}
+
+fn has_addresses(names: &Names, host: &str) -> bool {
+    names.get(host).is_some_and(|name| !name.last_good.is_empty())
+}
+
+async fn until(holds: impl FnMut(&Names) -> bool) {
+    // The sender is static, so it never ends.
+    drop(NAMES.subscribe().wait_for(holds).await);
+}
+
+/// Begins a lookup, unless one is running.
+fn ask(host: &str) {
+    let mut was_asked = false;
+    NAMES.send_if_modified(|names| {
+        was_asked = std::mem::replace(&mut names.entry(host.to_owned()).or_default().is_asked, true);
+        false
+    });
+    if was_asked {
+        return;
+    }
+    let asked = host.to_owned();
+    let look_up = move || note(&asked, (&*asked, 0).to_socket_addrs().map(Vec::from_iter));
+    if let Err(error) = std::thread::Builder::new().name("lookup".into()).spawn(look_up) {
+        note(host, Err(error));
+    }
+}
+
+fn note(host: &str, answer: io::Result<Vec<SocketAddr>>) {
+    NAMES.send_modify(|names| {
+        let name = names.entry(host.to_owned()).or_default();
+        name.is_asked = false;
+        match answer {
+            Ok(found) if !found.is_empty() => name.last_good = found,
+            Ok(_) => name.last_failure = Some((io::ErrorKind::NotFound, "it has no address".to_owned())),
+            Err(error) => name.last_failure = Some((error.kind(), error.to_string())),
+        }
+    });
+}
+
+/// The wait of a new client for the first address of one of its endpoints. A silent name server takes the whole
+/// default time-out, so that time-out begins after this wait.
+#[derive(Debug)]
+pub(crate) struct FirstLookup {
+    hosts: Vec<String>,
+    limit: OnceLock<Instant>,
+    is_over: AtomicBool,
+}
+
+impl FirstLookup {
+    pub(crate) fn new(endpoints: &[Address]) -> FirstLookup {
+        let host = |address| match Target::of(address) {
+            Ok(Target::Host(host, _)) => Some(host),
+            Ok(Target::Socket(_)) | Err(_) => None,
+        };
+        let hosts: Option<Vec<String>> = endpoints.iter().map(host).collect();
+        FirstLookup {
+            is_over: AtomicBool::new(hosts.is_none()),
+            hosts: hosts.unwrap_or_default(),
+            limit: OnceLock::new(),
+        }
+    }
+
+    /// Returns whether the client still has to wait. The first call begins the lookups of all endpoints.
+    #[inline]
+    pub(crate) fn is_pending(&self) -> bool {
+        !self.is_over.load(Ordering::Relaxed) && self.is_still_pending()
+    }
+
+    fn is_still_pending(&self) -> bool {
+        let is_over = self.begin() <= Instant::now() || self.is_settled(&NAMES.borrow());
+        !(self.is_over.fetch_or(is_over, Ordering::Relaxed) || is_over)
+    }
+
+    /// Waits until an endpoint has an address, or all lookups have failed.
+    pub(crate) async fn wait(&self) {
+        let _late = timeout_at(self.begin(), until(|names| self.is_settled(names))).await;
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the time limit of the wait.
+    fn begin(&self) -> Instant {
+        *self.limit.get_or_init(|| {
+            self.hosts.iter().for_each(|host| ask(host));
+            Instant::now() + RESOLUTION_TIMEOUT
+        })
+    }
+
+    fn is_settled(&self, names: &Names) -> bool {
+        self.hosts.iter().any(|host| has_addresses(names, host))
+            || self.hosts.iter().all(|host| !names[host].is_asked)
+    }
+}
