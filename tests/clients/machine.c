@@ -2,7 +2,9 @@
 //
 //   CLOCK_SHIFT_FILE    a file with a number of seconds, which is added to the wall clock and to the time since boot. The
 //                       monotonic clock stays, so a rise of the number looks like a sleep of the machine.
-//   CLUSTER_ADDRESSES   the IP addresses of the name cluster.test in their fixed order, separated by commas
+//   CLUSTER_ADDRESSES   the IP addresses of the name cluster.test in their fixed order, separated by commas. Names below
+//                       it, such as db1.cluster.test, have the same.
+//   LOOKUP_DELAY_FILE   a file with the seconds that a lookup of these names takes. With a negative number, it then fails.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -15,8 +17,8 @@
 #include <time.h>
 #include <unistd.h>
 
-static long clock_shift(void) {
-    const char *path = getenv("CLOCK_SHIFT_FILE");
+static long number_in(const char *variable) {
+    const char *path = getenv(variable);
     char text[32] = {0};
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
     if (file < 0) return 0;
@@ -24,6 +26,8 @@ static long clock_shift(void) {
     close(file);
     return length > 0 ? atol(text) : 0;
 }
+
+static long clock_shift(void) { return number_in("CLOCK_SHIFT_FILE"); }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
     int result = syscall(SYS_clock_gettime, clock, now);
@@ -41,7 +45,11 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     __typeof__(getaddrinfo) *real = dlsym(RTLD_NEXT, "getaddrinfo");
     const char *addresses = getenv("CLUSTER_ADDRESSES");
     int is_numeric = hints && hints->ai_flags & AI_NUMERICHOST;
-    if (!name || !addresses || is_numeric || strcmp(name, "cluster.test") != 0) return real(name, service, hints, found);
+    if (!name || !addresses || is_numeric || !strstr(name, "cluster.test")) return real(name, service, hints, found);
+
+    long delay = number_in("LOOKUP_DELAY_FILE");
+    sleep(labs(delay));
+    if (delay < 0) return EAI_AGAIN;
 
     struct addrinfo numeric = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
     char list[256], *rest = list, *address;

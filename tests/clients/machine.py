@@ -19,6 +19,22 @@ def by_name(url: str, scheme: str = "http") -> str:
     return f"{scheme}://{NAME}:{url.rpartition(':')[2]}"
 
 
+class NameServers:
+    """The resolver for `NAME` and the names below it."""
+
+    def __init__(self, delay: int = 0) -> None:
+        self._file = WORK / f"names{next(_numbers)}"
+        self.variables = with_name(1) | {"LOOKUP_DELAY_FILE": str(self._file)}
+        self.answer_after(delay)
+
+    def answer_after(self, seconds: int) -> None:
+        (new := self._file.with_suffix(".new")).write_text(str(seconds))
+        new.replace(self._file)
+
+    def fail_after(self, seconds: int) -> None:
+        self.answer_after(-seconds)
+
+
 class Clock:
     def __init__(self, shift: int = 0) -> None:
         self._file = WORK / f"clock{next(_numbers)}"

@@ -23,11 +23,11 @@ from ._errors import (
     Unavailable,
 )
 from ._keys import Prefix, Range
-from ._records import Batch, Change, Event, Leader, Listing, Record, Token, View
+from ._records import Batch, Change, Event, Leader, Listing, Record, Token, Undone, View
 from ._txn import Check, Op, OpResult, TxnResult
 
 __all__ = [
-    "Client", "AsyncClient", "Prefix", "Range", "Record", "Listing", "Change",
+    "Client", "AsyncClient", "Prefix", "Range", "Record", "Listing", "Change", "Undone",
     "Check", "Op", "TxnResult", "OpResult",
     "Watch", "AsyncWatch", "Batch", "Event", "Mirror", "AsyncMirror", "View",
     "Lease", "AsyncLease", "Lock", "AsyncLock", "Token", "Leader",

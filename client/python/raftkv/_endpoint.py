@@ -1,18 +1,11 @@
 """An endpoint is a URL. Behind it can be one node or many: a load balancer, or a name with several addresses."""
 
-import socket
 import time
 from collections import deque
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 from urllib.parse import quote, urlsplit
 
-Address = tuple[int, tuple[Any, ...]]
-"""An address family, and an address in the form of `socket.connect`."""
-
-
-def addresses_of(host: str, port: int, flags: int = 0) -> list[Address]:
-    found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=flags)
-    return [(family, address) for family, _, _, _, address in found]
+from ._names import Address, name_of
 
 
 class Reusable(Protocol):
@@ -30,6 +23,7 @@ class Endpoint(Generic[Pooled]):
         parts = urlsplit(url)
         self.url, self.is_secure = url, parts.scheme == "https"
         self.host = (parts.hostname or "").encode("idna").decode()
+        self.name = name_of(self.host)
         self.port = parts.port or (443 if self.is_secure else 80)
         host = f"[{self.host}]" if ":" in self.host else self.host
         self.authority = f"{host}:{parts.port}" if parts.port else host

@@ -45,6 +45,8 @@ class Request:
     last_event_id: str | None = None
     is_key_named: bool = False
     """The caller has chosen the key, so it must outlast the call."""
+    is_repeatable_write: bool = False
+    """A write that is safe to repeat without a key."""
 
     def encode(self, authority: str, base_path: str, settings: Settings) -> bytes:
         body = b"" if self.body is None else json.dumps(self.body).encode()

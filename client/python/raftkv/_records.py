@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from ._bounds import Bounds
 from ._keys import Json, from_json, to_bytes, to_json, to_key
 
 
@@ -96,16 +97,31 @@ class Leader:
     """The value with which it has joined the queue, as UTF-8."""
 
 
+@dataclass(frozen=True, slots=True)
+class Undone:
+    """The result of an undo, or of its dry run."""
+
+    applied: bool
+    to_revision: int
+    until_revision: int
+    revision: int
+    """The revision of the store afterwards."""
+    actions: dict[str, str]
+    """For each key that differs: `restore`, `delete` or `none`, or if skipped `conflict`, `leased` or `expired`."""
+
+
 class View(Mapping[str, Record]):
     """The records of a mirror by key, in no particular order. It never changes, and has only whole transactions."""
 
     revision: int
     """The revision of the store that the view shows."""
 
-    def __init__(self, records: dict[str, Record], revision: int) -> None:
-        self._records, self.revision = records, revision
+    def __init__(self, records: dict[str, Record], revision: int, bounds: Bounds | None = None) -> None:
+        self._records, self.revision, self._bounds = records, revision, bounds
 
     def __getitem__(self, key: str) -> Record:
+        if key not in self._records and self._bounds and isinstance(key, str):
+            self._bounds.note_missing(key)
         return self._records[key]
 
     def __iter__(self) -> Iterator[str]:

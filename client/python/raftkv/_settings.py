@@ -42,7 +42,8 @@ def positive_seconds(name: str, seconds: float) -> float:
     return seconds
 
 
-def endpoints_of(endpoints: str | Sequence[str] | None) -> list[str]:
+def endpoints_of(endpoints: str | Sequence[str] | None, *, has_tls_files: bool) -> list[str]:
+    setting = "KVCTL_ENDPOINTS=" if endpoints is None else ""
     if endpoints is None:
         endpoints = _variable("ENDPOINTS") or LOCAL_NODES
     given = endpoints.split(",") if isinstance(endpoints, str) else endpoints
@@ -53,10 +54,23 @@ def endpoints_of(endpoints: str | Sequence[str] | None) -> list[str]:
         raise ValueError("an endpoint contains a login: remove it, and pass user and password, or a token")
     for url in urls:
         if not _is_url(url):
+            scheme = "https" if has_tls_files or _variable("TLS_CA") or _variable("TLS_CERT") else "http"
+            meant = ",".join(dict.fromkeys(_url_meant_by(each, scheme) for each in urls))
             raise ValueError(
-                f"the endpoint {url!r} is no URL: name the HTTP port of a node, as in http://localhost:8080"
+                f"the endpoint {url!r} is no URL: name the HTTP port of each node. With the default ports, write "
+                f"{setting}{meant}, which kvctl accepts too"
             )
     return list(dict.fromkeys(urls))
+
+
+def _url_meant_by(endpoint: str, scheme: str) -> str:
+    """kvctl also takes the native port. By convention, the nodes at 7001 and 7002 serve HTTP at 8080 and 8081."""
+    if _is_url(endpoint):
+        return endpoint
+    if not (parts := re.fullmatch(r"([\w.-]+|\[[\w:.]+\])(?::([0-9]{1,5}))?", endpoint)):
+        return f"{scheme}://HOST:8080"
+    port = int(parts[2] or 7001)
+    return f"{scheme}://{parts[1]}:{port - 7001 + 8080 if 7001 <= port <= 7009 else port}"
 
 
 def _stripped(name: str, text: object) -> str:

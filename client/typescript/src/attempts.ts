@@ -87,6 +87,8 @@ export class Attempts {
     const rounds = Math.floor(this.#silences / Math.max(this.#transport.endpoints.length, this.#leastNodes));
     const wantedMs = this.#quickLeft > 0 ? this.#quickMs : this.#limitMs * 2 ** Math.min(rounds, 4);
     const limitMs = Math.min(wantedMs, this.#deadline - performance.now());
+    // A blocked event loop can end a pause late. Nobody would wait for the answer, so the request is not sent.
+    if (limitMs <= 0) throw this.#unavailable();
     return { route: this.#transport.route(), limitMs: Math.max(1, limitMs) };
   }
 
@@ -117,9 +119,14 @@ export class Attempts {
     if (this.#deadline === Infinity) {
       this.#warnOnce(path, isHopeless);
     } else if (isHopeless || performance.now() + pauseMs > this.lastStart) {
-      throw new Unavailable(`no node has served the request: ${this.#causes()}`, traits.find(each => each.code)?.code);
+      throw this.#unavailable();
     }
     await sleep(pauseMs, signal);
+  }
+
+  #unavailable(): Unavailable {
+    const code = [...this.#failures.values()].find(each => each.traits.code)?.traits.code;
+    return new Unavailable(`no node has served the request: ${this.#causes() || 'its time-out has passed'}`, code);
   }
 
   #temporary(error: unknown): Failure {

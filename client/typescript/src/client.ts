@@ -2,10 +2,10 @@
 
 import { randomUUID } from 'node:crypto';
 
-import { checkOptions, checkOptionsOfDelete, refuseMisplaced, refuseNonObjects } from './arguments.js';
+import { checkOptions, checkOptionsOfDelete, refuseMisplaced, refuseNonObjects, unknownNames } from './arguments.js';
 import type { BranchJson, Integer, PageJson } from './documents.js';
 import { ConditionFailed, NotHeld } from './errors.js';
-import { below, bounds, keyBytes, toKey, type Data, type Keys, type Range } from './keys.js';
+import { below, bounds, boundsOfDelete, keyBytes, toKey, type Data, type Keys, type Range } from './keys.js';
 import { Lease } from './lease.js';
 import { leaderOf, Lock, type Leader } from './lock.js';
 import { Mirror } from './mirror.js';
@@ -24,6 +24,7 @@ import { changeOf, KeyValue, serializable, type Change, type Listing } from './r
 import { duration, settingsOf, type ClientOptions } from './settings.js';
 import { Transport, type Query } from './transport.js';
 import { Check, jsonText, LIFETIME, Op, resultsOf, type Lifetime, type TxnResult } from './txn.js';
+import { undo, type Undone, type UndoOptions } from './undo.js';
 import { Watch } from './watch.js';
 
 const PAGE_KEYS = 1000;
@@ -160,6 +161,20 @@ export class Client implements AsyncDisposable {
       throw new ConditionFailed('the condition did not hold; nothing was changed', 'revision_mismatch');
     }
     return serializable({ succeeded: branch.succeeded, revision: BigInt(answer.revision), results: resultsOf(branch) });
+  }
+
+  /**
+   * Puts a key or a prefix back to its state at `toRevision` or `agoMs`. With only a key, it takes back the last change
+   * of that key. It is a dry run without `apply`. An undo that stops halfway throws `OutcomeUnknown`.
+   */
+  async undo(keys: Data | { key: Data } | { prefix: Data }, options: UndoOptions = {}): Promise<Undone> {
+    const known = [...CALL, 'toRevision', 'agoMs', 'untilRevision', 'apply', 'force'];
+    // Like a delete, an undo must not ignore a name that may have been meant to spare keys.
+    const [unknown] = unknownNames(options, known);
+    if (unknown !== undefined) throw new TypeError(`undo has no option '${unknown}'; it has ${known.join(', ')}`);
+    const fields = boundsOfDelete(keys);
+    if (fields.from) throw new TypeError('an undo takes a key or { prefix }, not { from, to }');
+    return undo(this.#transport, fields, options);
   }
 
   /**

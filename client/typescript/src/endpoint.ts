@@ -1,10 +1,11 @@
 // The connections to one URL. It can be a single node, a load balancer, or a name with several addresses.
 
-import { lookup } from 'node:dns';
 import * as http from 'node:http';
 import * as https from 'node:https';
 import type { LookupFunction } from 'node:net';
 import type { SecureContext } from 'node:tls';
+
+import { Name } from './names.js';
 
 /** The way that one attempt takes to a node. */
 export interface Route {
@@ -17,6 +18,8 @@ export interface Route {
 export class Endpoint {
   readonly url: string;
   readonly isTls: boolean;
+  /** A URL with an IP address has none. */
+  readonly name: Name | undefined;
   #agent: http.Agent | undefined;
   #secureContext: SecureContext | undefined;
   /** The addresses that have failed, with the latest failure last. */
@@ -25,6 +28,7 @@ export class Endpoint {
   constructor(url: string) {
     this.url = url;
     this.isTls = url.startsWith('https:');
+    this.name = Name.of(url);
   }
 
   /** Returns the route for the next attempt. A renewed certificate gets new connections. */
@@ -54,13 +58,15 @@ export class Endpoint {
   }
 
   /** Resolves the host name, and moves the addresses that have failed to the end. */
-  readonly #lookup: LookupFunction = (host, options, callback) => {
-    lookup(host, { ...options, all: true }, (error, found) => {
-      if (error) return callback(error, []);
-      this.#failed = this.#failed.filter(failed => found.some(({ address }) => address === failed));
-      found.sort((a, b) => this.#failed.indexOf(a.address) - this.#failed.indexOf(b.address));
-      if (options.all) callback(null, found);
-      else callback(null, found[0]!.address, found[0]!.family);
-    });
+  readonly #lookup: LookupFunction = (_, options, callback) => {
+    this.name!.addresses().then(
+      found => {
+        this.#failed = this.#failed.filter(failed => found.some(({ address }) => address === failed));
+        found.sort((a, b) => this.#failed.indexOf(a.address) - this.#failed.indexOf(b.address));
+        if (options.all) callback(null, found);
+        else callback(null, found[0]!.address, found[0]!.family);
+      },
+      (error: Error) => callback(error, []),
+    );
   };
 }

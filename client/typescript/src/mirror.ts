@@ -2,9 +2,10 @@
 
 import { setTimeout } from 'node:timers/promises';
 
+import { Bounds } from './bounds.js';
 import { Moment, sleep } from './clock.js';
 import { Closed, messageOf, Refused } from './errors.js';
-import { toKey, type Data } from './keys.js';
+import { toKey, type Data, type Fields } from './keys.js';
 import { serializable, type Batch, type KeyValue } from './records.js';
 import type { Query, Transport } from './transport.js';
 import { batches, Ending } from './watch.js';
@@ -24,6 +25,7 @@ export interface View {
  */
 export class Mirror implements AsyncIterable<View>, Disposable {
   readonly #ending: Ending;
+  readonly #bounds: Bounds;
   #records = new Map<string, KeyValue>();
   #isShared = false;
   #revision = 0n;
@@ -32,7 +34,8 @@ export class Mirror implements AsyncIterable<View>, Disposable {
   #refusal: Refused | undefined;
   #readers: (() => void)[] = [];
 
-  private constructor(ending: Ending) {
+  private constructor(ending: Ending, bounds: Bounds) {
+    this.#bounds = bounds;
     this.#ending = ending;
     ending.signal.addEventListener('abort', () => this.#notify());
   }
@@ -40,18 +43,21 @@ export class Mirror implements AsyncIterable<View>, Disposable {
   /** @internal */
   static async open(
     transport: Transport,
-    query: Query,
+    query: Fields,
     signal: AbortSignal | undefined,
     timeoutMs = transport.timeoutMs,
   ): Promise<Mirror> {
-    const mirror = new Mirror(new Ending(signal, transport.closed));
+    const mirror = new Mirror(new Ending(signal, transport.closed), new Bounds(query, transport.log));
     const following = mirror.#follow(transport, { ...query, snapshot: true }, timeoutMs);
     following.catch((error: unknown) => mirror.#ending.abort(error));
     await mirror.#waitBeyond(0);
     return mirror;
   }
 
-  /** Returns the record of a key, without a request. Throws if the mirror is closed or refused. */
+  /**
+   * Returns the record of a key, without a request. Throws if the mirror is closed or refused. The key includes the
+   * prefix. A key outside of the range is always missing, and the first such read is logged.
+   */
   get(key: Data): KeyValue | undefined {
     this.#check();
     return this.#records.get(toKey(key));
@@ -142,7 +148,7 @@ export class Mirror implements AsyncIterable<View>, Disposable {
     this.#revision = revision;
     this.#contact = new Moment();
     if (events.length === 0 && !isSnapshot) return;
-    if (isSnapshot || this.#isShared) this.#records = new Map(isSnapshot ? [] : this.#records);
+    if (isSnapshot || this.#isShared) this.#records = this.#bounds.records(isSnapshot ? [] : this.#records);
     this.#isShared = false;
     for (const { key, record } of events) {
       if (record) this.#records.set(key, record);

@@ -92,11 +92,29 @@ function endpointsOf(options: ClientOptions): string[] {
   if (urls.some(url => url.includes('@'))) {
     throw new TypeError('an endpoint contains a login: remove it, and pass user and password, or a token');
   }
-  const wrong = urls.find(url => !/^https?:\/\/[^\s?#]+$/.test(url) || !URL.canParse(url));
+  const wrong = urls.find(url => !isUrl(url));
   if (wrong !== undefined) {
-    throw new TypeError(`the endpoint '${wrong}' is no URL: name the HTTP port of a node, as in http://localhost:8080`);
+    const hasTls = options.tlsCa ?? options.tlsCert ?? variable('TLS_CA', options) ?? variable('TLS_CERT', options);
+    const meant = [...new Set(urls.map(url => urlMeantBy(url, hasTls ? 'https' : 'http')))].join(',');
+    const setting = options.endpoints === undefined ? 'KVCTL_ENDPOINTS=' : '';
+    throw new TypeError(
+      `the endpoint '${wrong}' is no URL: name the HTTP port of each node. With the default ports, write ` +
+        `${setting}${meant}, which kvctl accepts too`,
+    );
   }
   return [...new Set(urls)];
+}
+
+function isUrl(text: string): boolean {
+  return /^https?:\/\/[^\s?#]+$/.test(text) && URL.canParse(text);
+}
+
+/** kvctl also takes the native port. By convention, the nodes at 7001 and 7002 serve HTTP at 8080 and 8081. */
+function urlMeantBy(endpoint: string, scheme: string): string {
+  if (isUrl(endpoint)) return endpoint;
+  const [, host = 'HOST', digits = '7001'] = /^([\w.-]+|\[[\w:.]+\])(?::(\d{1,5}))?$/.exec(endpoint) ?? [];
+  const port = Number(digits);
+  return `${scheme}://${host}:${port >= 7001 && port <= 7009 ? port - 7001 + 8080 : port}`;
 }
 
 function tlsOf(endpoints: string[], options: ClientOptions, log: Logger): Certificates | undefined {

@@ -26,6 +26,8 @@ export interface Request {
   idempotencyKey?: string;
   /** The caller has chosen the key, so it must outlast the call. */
   isKeyNamed?: boolean;
+  /** A write that is safe to repeat without a key. */
+  isRepeatableWrite?: boolean;
   lastEventId?: string;
   signal?: AbortSignal;
 }
@@ -74,6 +76,7 @@ export class Transport {
 
   /** Returns the route to the preferred endpoint. */
   route(): Route {
+    for (const endpoint of this.endpoints) endpoint.name?.prepare();
     return this.endpoints[0]!.route(this.#settings.certificates?.current());
   }
 
@@ -106,7 +109,7 @@ export class Transport {
       }
     } catch (cause) {
       // The refusal of a later attempt says nothing about an earlier one.
-      if (!request.idempotencyKey || !isUncertain) throw cause;
+      if (!(request.idempotencyKey || request.isRepeatableWrite) || !isUncertain) throw cause;
       const code = cause instanceof RaftkvError ? cause.code : undefined;
       throw new OutcomeUnknown(`the write may have been applied: ${messageOf(cause)}`, code, { cause });
     }
@@ -154,6 +157,8 @@ export class Transport {
       const isDistrust = !isSent && Boolean((outgoing.socket as TLSSocket | null)?.authorizationError);
       let cause = `${isSent ? 'the connection has ended' : 'no connection'}: ${messageOf(error)}`;
       if (isSilence) cause = isSent ? 'no answer in time' : 'no connection in time';
+      if (isSilence && route.endpoint.name?.isUnknown)
+        cause = 'the lookup of the host name has not been answered; check the name servers';
       if (isDistrust)
         cause = `the certificate is not trusted: ${messageOf(error)}; check tlsCa (KVCTL_TLS_CA) and the host name`;
       // A node applies no part of a request. One that refuses a certificate can reset a large upload before its alert.

@@ -56,7 +56,7 @@ def pairs(records: list[Record]) -> list[Any]:
 async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
     target: Any = handles.get(on)
     key, prefix = data(given.pop("key", "")), given.pop("prefix", "")
-    for name in {"revision", "if_revision", "start_revision", "by"} & given.keys():
+    for name in {"revision", "if_revision", "start_revision", "to_revision", "until_revision", "by"} & given.keys():
         given[name] = int(given[name])
     if "guard" in given:
         given["guard"] = Token(given["guard"][0], int(given["guard"][1]))
@@ -88,6 +88,9 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
             then = [Op.put(key, given["value"])] if "value" in given else []
             done = await call(target.transact, when=[Check.absent(key)], then=then, otherwise=[Op.get(key)])
             return [done.succeeded, pairs([record for result in done.results for record in result.records])]
+        case "undo":
+            undone = await call(target.undo, Prefix(prefix) if prefix else key, **given)
+            return [undone.actions, str(undone.until_revision)]
         case "watch":
             await enter(id, target.watch(Prefix(prefix), **given))
         case "batch":

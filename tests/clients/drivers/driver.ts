@@ -20,6 +20,11 @@ interface Command {
   revision?: string;
   if_revision?: string;
   start_revision?: string;
+  to_revision?: string;
+  until_revision?: string;
+  ago?: number;
+  apply?: boolean;
+  force?: boolean;
   by?: string;
   guard?: [string, string];
   lease?: string;
@@ -104,6 +109,12 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       const then = command.value === undefined ? [] : [Op.put(key, value)];
       const done = await client.transact({ when: [Check.absent(key)], then, otherwise: [Op.get(key)] });
       return [done.succeeded, pairs(done.results.flatMap(result => result.records))];
+    }
+    case 'undo': {
+      const [toRevision, untilRevision] = [integer(command.to_revision), integer(command.until_revision)];
+      const options = { toRevision, untilRevision, agoMs: ms(command.ago), apply: command.apply, force: command.force };
+      const undone = await client.undo(prefix ? { prefix } : key, options);
+      return [Object.fromEntries(undone.actions), String(undone.untilRevision)];
     }
     case 'watch': {
       const watch = await client.watch({ prefix }, { startRevision: integer(command.start_revision), signal });

@@ -231,6 +231,24 @@ test('a logger of the program gets the failed attempts', async () => {
   assert.throws(() => new Client({ logger: () => undefined }), /must have the methods/);
 });
 
+test('a mirror warns once of a key outside of its range', async () => {
+  const [prefix, lines] = [newPrefix(), []];
+  const logger = { debug() { /* unused */ }, info() { /* unused */ }, warn: line => lines.push(line) };
+  const own = new Client({ logger, timeoutMs: 90_000 });
+  await own.setJson(`${prefix}checkout`, false);
+  const flags = await own.mirror({ prefix });
+  const part = await own.mirror({ from: `${prefix}a`, to: `${prefix}d` });
+  assert.deepEqual([flags.get(`${prefix}absent`), part.get(`${prefix}b`), lines], [undefined, undefined, []]);
+  assert.deepEqual([flags.getJson('checkout'), flags.get('checkout')], [undefined, undefined]);
+  assert.equal(part.view().records.has(`${prefix}d`), false);
+  assert.deepEqual(flags.view().records, new Map([[`${prefix}checkout`, flags.get(`${prefix}checkout`)]]));
+  await own.close();
+  assert.deepEqual(lines.map(line => line.split('; ')[1]), [
+    `pass the full key, such as '${prefix}checkout'`,
+    `pass a full key of the range that begins at '${prefix}a'`,
+  ]);
+});
+
 test('many calls can share the signal of a lock', async () => {
   const lock = await client.lock(newPrefix(), { ttlMs });
   const get = () => client.get('a', { signal: lock.signal });

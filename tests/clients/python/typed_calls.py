@@ -23,6 +23,7 @@ def blocking() -> None:
     assert_type(client.delete("a"), int)
     assert_type(client.increment("a"), int)
     assert_type(client.transact(then=[Op.get("a")]), TxnResult)
+    assert_type(client.undo("a").actions, dict[str, str])
     assert_type(client.leader("a"), Leader | None)
     assert_type([leader for leader in client.observe("a")], list[Leader | None])
     assert_type((client.mirror(Prefix("a"))).get("a"), Record | None)

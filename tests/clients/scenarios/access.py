@@ -78,3 +78,14 @@ async def invalid_settings_are_explained_without_secrets(t: Trial) -> None:
     for settings, cause in cases:
         error = await fails(t.connect(**settings), "Invalid")
         assert cause in error.message and "s3cret" not in error.message, error
+
+
+@Scenario(OVER_HTTP)
+async def the_native_endpoints_of_kvctl_get_their_exact_replacement(t: Trial) -> None:
+    cases = {
+        "https://node1:8080,https://node2:8080": {"KVCTL_ENDPOINTS": "node1:7001,node2:7001", "KVCTL_TLS_CA": "ca.pem"},
+        "http://localhost:8081,http://db:8080,http://[::1]:2379": {"KVCTL_ENDPOINTS": "localhost:7002,db,[::1]:2379"},
+    }
+    for urls, variables in cases.items():
+        error = await fails((await Driver.start(t.language, variables)).connect(), "Invalid")
+        assert f"write KVCTL_ENDPOINTS={urls}, " in error.message, error

@@ -37,7 +37,8 @@ async def the_page_of_the_library_runs(t: Trial) -> None:
         variables = {"KVCTL_ENDPOINTS": ",".join(t.cluster.urls)}
         program = await start("node", APPLICATION / "build/page.js", variables=variables)
     lines = (await program.communicate())[0].decode().lower().splitlines()
-    assert (program.returncode, lines[0], lines[-2:]) == (0, "5432", ["5433", "true false"]), lines
+    assert (program.returncode, lines[0], lines[-3:-1]) == (0, "5432", ["5433", "true false"]), lines
+    assert "/port'" in lines[-1] and "'restore'" in lines[-1], lines
 
 
 @Scenario(("python",))

@@ -2,11 +2,13 @@
 
 import asyncio
 import os
+import signal
+import socket
 import sys
 import tempfile
 from pathlib import Path
 
-from cluster import BINARIES, WORK, start
+from cluster import BINARIES, WORK, start, until
 from machine import by_name, with_name
 from remote import HERE
 from trial import Scenario, Trial
@@ -33,8 +35,14 @@ async def prints(t: Trial, source: str, *lines: str) -> None:
 
 
 @Scenario(ONCE)
-async def a_blocking_call_needs_no_thread_or_event_loop(t: Trial) -> None:
-    await prints(t, "client.set(P, ''); print(threading.active_count())", "1")
+async def a_blocking_call_leaves_no_thread_or_event_loop(t: Trial) -> None:
+    source = """
+client.set(P, "")
+for thread in threading.enumerate():
+    if thread.name == "raftkv-resolver":
+        thread.join()
+print(threading.active_count())"""
+    await prints(t, source, "1")
 
 
 @Scenario(ONCE)
@@ -233,6 +241,49 @@ async def the_fixtures_start_and_remove_a_node(t: Trial) -> None:
     await output_of(t, "-m", "pytest", "-pno:cacheprovider", HERE / "python/test_fixtures.py", **variables)
     assert list(directory.glob("raftkv-*")) == []
     assert await t.read() == {}
+
+
+@Scenario(ONCE)
+async def a_python_test_node_ends_with_its_program_and_not_before(t: Trial) -> None:
+    async def is_removed() -> bool:
+        return not any(directory.iterdir())
+
+    source = """
+import gc, sys
+from raftkv.testing import Node
+client = Node().client()
+gc.collect()
+print(client.increment("a"), client._settings.urls[0].rpartition(":")[2])
+sys.stdin.read()"""
+    directory = Path(tempfile.mkdtemp(dir=WORK))
+    variables = {"PATH": f"{BINARIES}:{os.environ['PATH']}", "TMPDIR": str(directory)}
+    for ending in (None, signal.SIGTERM, signal.SIGKILL):
+        program = await start(sys.executable, "-Su", "-Werror", "-c", source, variables=variables, process_group=0)
+        assert program.stdin and program.stdout
+        count, port = (await program.stdout.readline()).split()
+        assert count == b"1"
+        if ending:
+            os.killpg(program.pid, ending)
+            await until(is_removed)
+        else:
+            program.stdin.close()
+            assert await program.wait() == 0 and await is_removed()
+        with socket.socket() as probe:
+            assert probe.connect_ex(("127.0.0.1", int(port))) != 0
+
+
+@Scenario(ONCE)
+async def a_mirror_warns_once_of_a_key_outside_of_its_range(t: Trial) -> None:
+    source = """
+client.set_json(P + "checkout", False)
+with client.mirror(below) as flags, client.mirror(raftkv.Range(P + "a", P + "d")) as part:
+    print(flags.get(P + "absent"), part.get(P + "b"))
+    print(flags.get_json("checkout", True), flags.get("checkout"))
+    print(P + "d" in part.view())"""
+    always = "is outside of the mirror's range, so it is always missing; pass"
+    first = f"the key 'checkout' {always} the full key, such as '{t.key('checkout')}'"
+    second = f"the key '{t.key('d')}' {always} a full key of the range that begins at '{t.key('a')}'"
+    await prints(t, source, "None None", first, "True None", second, "False")
 
 
 @Scenario(ONCE, cluster="single", tries=3, is_alone=True)

@@ -1,8 +1,11 @@
 """The context manager of watches, leases and locks."""
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, AsyncContextDecorator
-from typing import Protocol, TypeVar
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Protocol, TypeVar, cast
+
+from .._entries import Entries
+from . import runtime
 
 
 class AsyncClosable(Protocol):
@@ -10,10 +13,11 @@ class AsyncClosable(Protocol):
 
 
 Opened = TypeVar("Opened", bound=AsyncClosable)
+Function = TypeVar("Function", bound=Callable[..., Any])
 
 
-class AsyncBlock(AbstractAsyncContextManager[Opened], AsyncContextDecorator):
-    """Opens an object at its beginning, and closes it at its end.
+class AsyncBlock(AbstractAsyncContextManager[Opened]):
+    """Opens an object at its beginning, and closes it at its end. Each entry has an object of its own.
 
     A context manager that is made from a generator would also do that when the garbage collector finds it, and so
     release a lock that the program still relies on.
@@ -21,14 +25,14 @@ class AsyncBlock(AbstractAsyncContextManager[Opened], AsyncContextDecorator):
 
     def __init__(self, open: Callable[[], Awaitable[Opened]]) -> None:
         self._open = open
+        self._entries = Entries[Opened]()
 
     async def __aenter__(self) -> Opened:
-        self._opened = await self._open()
-        return self._opened
+        return self._entries.enter(await self._open())
 
     async def __aexit__(self, *_: object) -> None:
-        await self._opened._close()
+        await self._entries.exit()._close()
 
-    def _recreate_cm(self) -> "AsyncBlock[Opened]":
-        """Gives each call of a decorated function its own block."""
-        return AsyncBlock(self._open)
+    def __call__(self, function: Function) -> Function:
+        """Runs the body of a decorated function in the block."""
+        return cast(Function, runtime.decorate(function, lambda: AsyncBlock(self._open)))

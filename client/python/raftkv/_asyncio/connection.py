@@ -5,8 +5,9 @@ import ssl
 import time
 from contextlib import suppress
 
-from .._endpoint import Address, Endpoint
+from .._endpoint import Endpoint
 from .._http import Failure
+from .._names import Address
 from .._tls import Tls, distrust_of
 from . import runtime
 
@@ -45,6 +46,9 @@ class AsyncConnection:
         return False
 
     async def send(self, data: bytes, deadline: float) -> None:
+        # Nobody would wait for the answer, so the request could only make the outcome unknown.
+        if time.monotonic() >= deadline:
+            raise Failure("no connection in time", is_silence=True)
         if self._session:
             rest = memoryview(data)
             while rest:
@@ -101,8 +105,8 @@ class AsyncConnection:
 
 async def connect(endpoint: Endpoint[AsyncConnection], tls: Tls | None, deadline: float) -> AsyncConnection:
     """Tries the addresses of the endpoint's name, beginning with those that have not failed."""
+    addresses = endpoint.in_order(await _resolve(endpoint, deadline))
     try:
-        addresses = endpoint.in_order(await runtime.resolve(endpoint.host, endpoint.port, deadline - time.monotonic()))
         for address in addresses[:-1]:
             with suppress(OSError):
                 # An address that is silent leaves half of the time to the others.
@@ -113,6 +117,21 @@ async def connect(endpoint: Endpoint[AsyncConnection], tls: Tls | None, deadline
     except OSError as error:
         distrust = distrust_of(error)
         raise Failure(distrust or f"no connection: {error}", is_distrust=bool(distrust)) from None
+
+
+async def _resolve(endpoint: Endpoint[AsyncConnection], deadline: float) -> list[Address]:
+    if lookup := endpoint.name.ask():
+        changed = runtime.Signal()
+        lookup.waiters.add(wake := changed.notifier_for_threads())
+        try:
+            await changed.wait_for(lambda: lookup.has_ended, endpoint.name.patience(lookup, deadline))
+        finally:
+            lookup.waiters.discard(wake)
+    if addresses := endpoint.name.at_port(endpoint.port):
+        return addresses
+    if lookup and lookup.error:
+        raise Failure(f"no connection: the lookup of the host name has failed: {lookup.error}")
+    raise Failure("the lookup of the host name has not been answered; check the name servers", is_silence=True)
 
 
 async def _connect_to(

@@ -6,9 +6,9 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any, Self
 
+from .._bounds import Bounds
 from .._clock import Moment
 from .._errors import Closed, Unavailable, log
-from .._http import Query
 from .._keys import Data, to_key
 from .._records import Batch, Record, View
 from . import runtime
@@ -28,7 +28,8 @@ class AsyncMirror:
     `Closed`, and its iterator ends.
     """
 
-    def __init__(self, transport_of_process: Callable[[], AsyncTransport], query: Query) -> None:
+    def __init__(self, transport_of_process: Callable[[], AsyncTransport], query: dict[str, bytes]) -> None:
+        self._bounds = Bounds(query)
         self._transport_of_process, self._query = transport_of_process, {**query, "snapshot": True}
         self._records: dict[str, Record] = {}
         self._is_shared = False
@@ -52,10 +53,17 @@ class AsyncMirror:
         await self._close()
 
     def get(self, key: Data) -> Record | None:
-        """Returns the record of a key, without a request."""
+        """Returns the record of a key, without a request.
+
+        The key includes the prefix. A key outside of the range is always missing, and the first such read is logged.
+        """
+        key = to_key(key)
         with self._live_transport().mutex:
             self._check()
-            return self._records.get(to_key(key))
+            record = self._records.get(key)
+        if not record:
+            self._bounds.note_missing(key)
+        return record
 
     def get_json(self, key: Data, default: Any = None) -> Any:
         """Returns the value of a key as parsed JSON, or `default` if the key is missing."""
@@ -92,7 +100,7 @@ class AsyncMirror:
         with self._live_transport().mutex:
             self._check()
             self._is_shared = True
-            return View(self._records, self._revision), self._updates
+            return View(self._records, self._revision, self._bounds), self._updates
 
     def _check(self) -> None:
         if self._is_closed:
@@ -175,7 +183,7 @@ class AsyncMirror:
             await self._task.finish()
 
 
-async def open_mirror(transport_of_process: Callable[[], AsyncTransport], query: Query) -> AsyncMirror:
+async def open_mirror(transport_of_process: Callable[[], AsyncTransport], query: dict[str, bytes]) -> AsyncMirror:
     mirror = AsyncMirror(transport_of_process, query)
     try:
         mirror._transport.adopt(mirror)

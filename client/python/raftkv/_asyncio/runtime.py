@@ -4,18 +4,18 @@ All time-outs are seconds, and can be infinite. A socket operation raises `Timeo
 """
 
 import asyncio
-import concurrent.futures
 import math
 import socket
-import threading
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from typing import Any, Generic, Protocol, TypeVar
 
-from .._endpoint import Address, addresses_of
+from .._decorators import in_async_block
+from .._entries import Entries
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 sleep = asyncio.sleep
+decorate = in_async_block
 # The event loop holds only weak references to its tasks.
 _tasks: set[asyncio.Task[None]] = set()
 
@@ -82,6 +82,17 @@ class Signal:
         self._changed.set()
         self._changed.clear()
 
+    def notifier_for_threads(self) -> Callable[[], None]:
+        """Returns a form of `notify` that any thread can call."""
+        loop = asyncio.get_running_loop()
+
+        def notify() -> None:
+            # The loop may be closed by then.
+            with suppress(RuntimeError):
+                loop.call_soon_threadsafe(self.notify)
+
+        return notify
+
     async def wait_for(self, condition: Callable[[], object], timeout: float = math.inf) -> bool:
         with suppress(TimeoutError):
             async with _limit(timeout):
@@ -117,38 +128,20 @@ class Opening(Generic[Opened]):
 
     def __init__(self, open: Callable[[], Awaitable[Opened]]) -> None:
         self._open = open
+        self._entries = Entries[Opened]()
 
     def __await__(self) -> Generator[Any, None, Opened]:
         return self._open().__await__()
 
     async def __aenter__(self) -> Opened:
-        self._opened = await self._open()
-        return self._opened
+        return self._entries.enter(await self._open())
 
     async def __aexit__(self, *_: object) -> None:
-        await self._opened.close()
+        await self._entries.exit().close()
 
 
 def opening(open: Callable[[], Awaitable[Opened]]) -> Opening[Opened]:
     return Opening(open)
-
-
-async def resolve(host: str, port: int, timeout: float) -> list[Address]:
-    with suppress(socket.gaierror):
-        return addresses_of(host, port, socket.AI_NUMERICHOST)
-    # The executor of asyncio would refuse this work once the main thread has ended.
-    found: concurrent.futures.Future[list[Address]] = concurrent.futures.Future()
-    found.set_running_or_notify_cancel()
-
-    def look_up() -> None:
-        try:
-            found.set_result(addresses_of(host, port))
-        except Exception as error:
-            found.set_exception(error)
-
-    threading.Thread(target=look_up, name="raftkv-resolver", daemon=True).start()
-    async with _limit(timeout):
-        return await asyncio.wrap_future(found)
 
 
 def new_socket(family: int) -> socket.socket:

@@ -122,7 +122,7 @@ class AsyncTransport:
                 await runtime.sleep(pause)
         except Error as error:
             # The refusal of a later attempt says nothing about an earlier one.
-            if request.idempotency_key and is_uncertain:
+            if (request.idempotency_key or request.is_repeatable_write) and is_uncertain:
                 raise OutcomeUnknown(f"the write may have been applied: {error}", error.code) from error
             raise
         finally:
@@ -137,7 +137,7 @@ class AsyncTransport:
             raise Closed("the client is closed")
         connection, response = endpoint.take_idle(), Response()
         try:
-            connection = connection or await connect(endpoint, self.settings.tls, deadline)
+            connection = connection or await self._connect(endpoint, deadline)
             await connection.send(request.encode(endpoint.authority, endpoint.path, self.settings), deadline)
             while not response.status:
                 response.feed(await connection.receive(deadline))
@@ -161,6 +161,12 @@ class AsyncTransport:
                 endpoint.keep_idle(connection)
             elif connection:
                 connection.close()
+
+    async def _connect(self, endpoint: Endpoint[AsyncConnection], deadline: float) -> AsyncConnection:
+        for other in self.endpoints:
+            if other.name is not endpoint.name:
+                other.name.prepare()
+        return await connect(endpoint, self.settings.tls, deadline)
 
     def _unless_curable(self, error: Failure | Error, attempts: Attempts) -> Failure | Error:
         is_refused_login = isinstance(error, AccessDenied) and error.code == "unauthenticated"

@@ -2,8 +2,11 @@
 """The context manager of watches, leases and locks."""
 
 from collections.abc import Callable
-from contextlib import AbstractContextManager, ContextDecorator
-from typing import Protocol, TypeVar
+from contextlib import AbstractContextManager
+from typing import Any, Protocol, TypeVar, cast
+
+from .._entries import Entries
+from . import runtime
 
 
 class Closable(Protocol):
@@ -11,10 +14,11 @@ class Closable(Protocol):
 
 
 Opened = TypeVar("Opened", bound=Closable)
+Function = TypeVar("Function", bound=Callable[..., Any])
 
 
-class Block(AbstractContextManager[Opened], ContextDecorator):
-    """Opens an object at its beginning, and closes it at its end.
+class Block(AbstractContextManager[Opened]):
+    """Opens an object at its beginning, and closes it at its end. Each entry has an object of its own.
 
     A context manager that is made from a generator would also do that when the garbage collector finds it, and so
     release a lock that the program still relies on.
@@ -22,14 +26,14 @@ class Block(AbstractContextManager[Opened], ContextDecorator):
 
     def __init__(self, open: Callable[[], Opened]) -> None:
         self._open = open
+        self._entries = Entries[Opened]()
 
     def __enter__(self) -> Opened:
-        self._opened = self._open()
-        return self._opened
+        return self._entries.enter(self._open())
 
     def __exit__(self, *_: object) -> None:
-        self._opened._close()
+        self._entries.exit()._close()
 
-    def _recreate_cm(self) -> "Block[Opened]":
-        """Gives each call of a decorated function its own block."""
-        return Block(self._open)
+    def __call__(self, function: Function) -> Function:
+        """Runs the body of a decorated function in the block."""
+        return cast(Function, runtime.decorate(function, lambda: Block(self._open)))

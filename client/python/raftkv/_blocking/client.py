@@ -10,7 +10,7 @@ from .._errors import Closed, ConditionFailed, NotHeld
 from .._http import Query, Request
 from .._keys import Data, Json, Keys, Prefix, below, bounds, json_value, key_or_range, to_bytes
 from .._queue import leader_of, prefix_of
-from .._records import Change, Leader, Listing, Record, Token, change_of, record_of
+from .._records import Change, Leader, Listing, Record, Token, Undone, change_of, record_of
 from .._settings import Settings, endpoints_of, login_of, positive_seconds, tls_of
 from .._tls import File
 from .._txn import Check, Op, TxnResult, op_result_of, txn_request
@@ -20,6 +20,7 @@ from .lease import Lease, grant
 from .lock import Lock, acquire
 from .mirror import Mirror, open_mirror
 from .transport import Transport
+from .undo import revisions_of, run_undo
 from .watch import Watch, open_watch
 
 
@@ -45,7 +46,7 @@ class Client:
         `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. The default endpoints are those of `raftkv dev`. The token file and the
         files for TLS can be replaced while the program runs.
         """
-        urls = endpoints_of(endpoints)
+        urls = endpoints_of(endpoints, has_tls_files=bool(tls_ca or tls_cert))
         tls = tls_of(urls, tls_ca, tls_cert, tls_key)
         login = login_of(urls, token, token_file, user, password)
         self._begin(Settings(urls, tls, login, positive_seconds("timeout", timeout)))
@@ -194,6 +195,29 @@ class Client:
         if not branch["succeeded"] and otherwise is None:
             raise ConditionFailed("the condition did not hold; nothing was changed", "revision_mismatch")
         return TxnResult(branch["succeeded"], answer["revision"], [op_result_of(each) for each in branch["results"]])
+
+    def undo(
+        self,
+        keys: Data | Prefix,
+        *,
+        to_revision: int | None = None,
+        ago: float | None = None,
+        until_revision: int | None = None,
+        apply: bool = False,
+        force: bool = False,
+    ) -> Undone:
+        """Puts a key or a `Prefix` back to its state at `to_revision` or `ago`. It is a dry run without `apply`.
+
+        With only a key, it takes back the last change of that key. Keys that have changed again after `until_revision`
+        are skipped, unless the call has `force`. An undo that stops halfway raises `OutcomeUnknown`.
+        """
+        fields, transport = bounds(keys), self._transport()
+        if "from" in fields:
+            raise TypeError("an undo takes a key or a Prefix, not a Range")
+        start = {"from_revision": to_revision, "ago": _state(None, ago, False)["ago"]}
+        to, until = revisions_of(transport, fields, start, until_revision)
+        options = {"to_revision": to, "until_revision": until, "apply": apply, "force": force}
+        return run_undo(transport, fields, options)
 
     def watch(self, keys: Keys, *, start_revision: int | None = None, snapshot: bool = False) -> Block[Watch]:
         """Watches a key, a `Prefix` or a `Range`, from the start of the block or from `start_revision` on.

@@ -21,10 +21,11 @@ from contextvars import ContextVar
 from functools import partial
 from typing import Annotated, Any, Protocol, TypeAlias, TypeVar
 
-from .._endpoint import Address, addresses_of
+from .._decorators import in_block
 
 T = TypeVar("T")
 Opening: TypeAlias = Annotated[T, "open when the call returns"]
+decorate = in_block
 
 
 class Closable(Protocol):
@@ -104,7 +105,7 @@ def close_at_exit(transport: Closable) -> None:
 
 
 @atexit.register
-def _close_transports() -> None:
+def close_transports() -> None:
     for transport in list(_transports):
         transport.close()
 
@@ -128,6 +129,9 @@ class Signal:
     def notify(self) -> None:
         for waiter in self._waiters.copy():
             waiter.put(None)
+
+    def notifier_for_threads(self) -> Callable[[], None]:
+        return self.notify
 
     def wait_for(self, condition: Callable[[], object], timeout: float = math.inf) -> bool:
         deadline = time.monotonic() + timeout
@@ -175,11 +179,6 @@ class Slots:
 
 def opening(open: Callable[[], T]) -> T:
     return open()
-
-
-def resolve(host: str, port: int, timeout: float) -> list[Address]:
-    """The resolver of the system has its own time-outs, and cannot be interrupted."""
-    return addresses_of(host, port)
 
 
 def new_socket(family: int) -> socket.socket:

@@ -123,7 +123,7 @@ class Transport:
                 runtime.sleep(pause)
         except Error as error:
             # The refusal of a later attempt says nothing about an earlier one.
-            if request.idempotency_key and is_uncertain:
+            if (request.idempotency_key or request.is_repeatable_write) and is_uncertain:
                 raise OutcomeUnknown(f"the write may have been applied: {error}", error.code) from error
             raise
         finally:
@@ -138,7 +138,7 @@ class Transport:
             raise Closed("the client is closed")
         connection, response = endpoint.take_idle(), Response()
         try:
-            connection = connection or connect(endpoint, self.settings.tls, deadline)
+            connection = connection or self._connect(endpoint, deadline)
             connection.send(request.encode(endpoint.authority, endpoint.path, self.settings), deadline)
             while not response.status:
                 response.feed(connection.receive(deadline))
@@ -162,6 +162,12 @@ class Transport:
                 endpoint.keep_idle(connection)
             elif connection:
                 connection.close()
+
+    def _connect(self, endpoint: Endpoint[Connection], deadline: float) -> Connection:
+        for other in self.endpoints:
+            if other.name is not endpoint.name:
+                other.name.prepare()
+        return connect(endpoint, self.settings.tls, deadline)
 
     def _unless_curable(self, error: Failure | Error, attempts: Attempts) -> Failure | Error:
         is_refused_login = isinstance(error, AccessDenied) and error.code == "unauthenticated"

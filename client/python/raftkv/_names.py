@@ -1,0 +1,94 @@
+"""Lookups of host names, shared by all clients of the process.
+
+A resolver needs seconds when its first name server is down, and fails while all are. So a lookup has a thread of its
+own and outlives the attempt that began it. If its answer is late or missing, the last good one is used.
+"""
+
+import os
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+Address = tuple[int, tuple[Any, ...]]
+"""An address family, and an address in the form of `socket.connect`."""
+
+# The time limit for a new answer if an older one is known.
+FRESH_SECONDS = 0.1
+
+
+class Lookup:
+    """One question to the resolver."""
+
+    def __init__(self) -> None:
+        self.process, self.begun = os.getpid(), time.monotonic()
+        self.has_ended = False
+        self.error: OSError | None = None
+        self.waiters: set[Callable[[], None]] = set()
+        """The thread of the lookup calls these at its end."""
+
+
+class Name:
+    """A host name or an IP address. Threads share it without a lock: at worst, two of them begin a lookup."""
+
+    def __init__(self, host: str) -> None:
+        self._host = host
+        self._found: list[Address] = []
+        self._latest: Lookup | None = None
+        with suppress(socket.gaierror):
+            self._found = self._addresses(socket.AI_NUMERICHOST)
+        self._is_numeric = bool(self._found)
+
+    def at_port(self, port: int) -> list[Address]:
+        """Returns the last good answer, which is empty before the first one."""
+        return [(family, (ip, port, *rest)) for family, (ip, _, *rest) in self._found]
+
+    def prepare(self) -> None:
+        """Begins the first lookup, so that a failover need not wait for it."""
+        if not self._latest:
+            self.ask()
+
+    def ask(self) -> Lookup | None:
+        """Returns the running lookup, or a new one. An IP address needs none."""
+        if self._is_numeric:
+            return None
+        lookup = self._latest
+        # A thread does not survive a fork.
+        if not lookup or lookup.has_ended or lookup.process != os.getpid():
+            lookup = self._latest = Lookup()
+            try:
+                threading.Thread(target=self._look_up, args=[lookup], name="raftkv-resolver", daemon=True).start()
+            except RuntimeError:
+                # Python 3.12 starts no thread once the main thread has ended.
+                if not self._found:
+                    self._look_up(lookup)
+                lookup.has_ended = True
+        return lookup
+
+    def patience(self, lookup: Lookup, deadline: float) -> float:
+        """Returns the seconds for which an attempt with this deadline should wait for the lookup."""
+        now = time.monotonic()
+        return min(lookup.begun + FRESH_SECONDS - now, (deadline - now) / 2) if self._found else deadline - now
+
+    def _look_up(self, lookup: Lookup) -> None:
+        try:
+            self._found = self._addresses(0)
+        except OSError as error:
+            lookup.error = error
+        finally:
+            lookup.has_ended = True
+            for wake in lookup.waiters.copy():
+                wake()
+
+    def _addresses(self, flags: int) -> list[Address]:
+        found = socket.getaddrinfo(self._host, 0, type=socket.SOCK_STREAM, flags=flags)
+        return [(family, address) for family, _, _, _, address in found]
+
+
+_names: dict[str, Name] = {}
+
+
+def name_of(host: str) -> Name:
+    return _names.get(host) or _names.setdefault(host, Name(host))

@@ -1,0 +1,73 @@
+// Lookups of host names, shared by all clients of the process.
+//
+// A resolver needs seconds when its first name server is down, and fails while all are. So a lookup outlives the
+// attempt that began it, and if its answer is late or missing, the last good one is used.
+
+import { ADDRCONFIG, lookup, type LookupAddress } from 'node:dns';
+import { isIP } from 'node:net';
+
+/** The time limit for a new answer if an older one is known. */
+const FRESH_MS = 100;
+
+interface Lookup {
+  /** Resolves with the failure, if there is one. */
+  ended: Promise<Error | null>;
+  /** Resolves at the end, or after `FRESH_MS`. */
+  endedOrLate: Promise<unknown>;
+}
+
+const names = new Map<string, Name>();
+
+export class Name {
+  readonly #host: string;
+  #found: LookupAddress[] = [];
+  #running: Lookup | undefined;
+  #wasAsked = false;
+
+  private constructor(host: string) {
+    this.#host = host;
+  }
+
+  /** Returns the name in a URL, unless it has an IP address. */
+  static of(url: string): Name | undefined {
+    const { hostname } = new URL(url);
+    if (hostname.startsWith('[') || isIP(hostname)) return undefined;
+    if (!names.has(hostname)) names.set(hostname, new Name(hostname));
+    return names.get(hostname);
+  }
+
+  /** Whether a new connection has to wait for the resolver. */
+  get isUnknown(): boolean {
+    return this.#found.length === 0;
+  }
+
+  /** Begins the first lookup, so that a failover need not wait for it. */
+  prepare(): void {
+    if (!this.#wasAsked) this.#ask();
+  }
+
+  /** Returns at least one address, or throws. */
+  async addresses(): Promise<LookupAddress[]> {
+    const { ended, endedOrLate } = this.#ask();
+    if (this.isUnknown) {
+      const error = await ended;
+      if (this.isUnknown) throw new Error(`the lookup of the host name has failed: ${error?.message ?? 'no address'}`);
+    }
+    await endedOrLate;
+    return [...this.#found];
+  }
+
+  #ask(): Lookup {
+    if (this.#running) return this.#running;
+    this.#wasAsked = true;
+    const hints = process.platform === 'win32' ? 0 : ADDRCONFIG;
+    const ended = new Promise<Error | null>(resolve => {
+      lookup(this.#host, { all: true, hints }, (error, found) => {
+        if (!error && found.length > 0) this.#found = found;
+        resolve(error);
+      });
+    }).finally(() => (this.#running = undefined));
+    const late = new Promise(resolve => setTimeout(resolve, FRESH_MS).unref());
+    return (this.#running = { ended, endedOrLate: Promise.race([ended, late]) });
+  }
+}

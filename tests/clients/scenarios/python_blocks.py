@@ -1,0 +1,119 @@
+"""Python's locks and leases as decorators, and as objects that threads and tasks share."""
+
+from trial import Scenario, Trial
+
+from .python_programs import ONCE, prints
+
+
+@Scenario(ONCE)
+async def a_decorating_lock_protects_the_body_of_each_kind_of_function(t: Trial) -> None:
+    source = """
+import contextlib, functools, inspect
+def is_held():
+    return client.leader(P + "job") is not None
+def hidden(function):
+    return functools.wraps(function)(lambda: function())
+async def coroutine():
+    await asyncio.sleep(0)
+    return is_held()
+def generator():
+    yield is_held()
+    yield is_held()
+async def async_generator():
+    try:
+        yield is_held()
+    except KeyError:
+        print("thrown", is_held())
+async def main():
+    lock = client.lock(P + "job", ttl=3600)
+    print(list(lock(generator)()), inspect.iscoroutinefunction(lock(coroutine)))
+    # The tasks wait for each other on one event loop.
+    print(await asyncio.gather(*(lock(coroutine)() for _ in range(3)), lock(hidden(coroutine))()))
+    async with raftkv.AsyncClient(timeout=90) as other:
+        for each in (lock, other.lock(P + "job", ttl=3600)):
+            async with contextlib.asynccontextmanager(each(async_generator))() as was_held:
+                print(was_held, end=" ")
+                raise KeyError
+    print(is_held())
+asyncio.run(main())"""
+    await prints(t, source, "[True, True] True", str([True] * 4), *["True thrown True"] * 2, "False")
+
+
+@Scenario(ONCE)
+async def a_decorated_coroutine_that_is_cancelled_keeps_no_lock(t: Trial) -> None:
+    source = """
+@client.lock(P + "job", ttl=3600)
+async def job():
+    print("ran")
+async def main():
+    with client.lock(P + "job", ttl=3600), client.mirror(below) as queue:
+        waiting = asyncio.create_task(job())
+        await asyncio.to_thread(next, (view for view in queue if len(view) == 2))
+        waiting.cancel()
+        await asyncio.wait([waiting])
+    await job()
+asyncio.run(main())"""
+    await prints(t, source, "ran")
+
+
+@Scenario(ONCE)
+async def the_end_of_a_shared_block_releases_only_its_own_lock(t: Trial) -> None:
+    source = """
+import logging; logging.disable()
+shared, has_lock, is_over = client.lock(P + "x", ttl=3600), threading.Event(), threading.Event()
+def second():
+    with shared as lock:
+        has_lock.set()
+        is_over.wait()
+        print(lock.held, client.leader(P + "x").token == lock.token)
+with shared as lost:
+    client.delete(lost.token.key)
+    threading.Thread(target=second).start()
+    has_lock.wait()
+is_over.set()"""
+    await prints(t, source, "True True")
+
+
+@Scenario(ONCE)
+async def each_entry_of_a_shared_block_closes_its_own_object(t: Trial) -> None:
+    source = """
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack, ExitStack
+shared = client.lease(3600)
+def user():
+    with shared as lease:
+        yield lease
+users = [user(), user()]
+leases = [next(each) for each in users]
+next(users[0], None)
+print([lease.held for lease in leases])
+next(users[1], None)
+
+with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as two:
+    stacks = [ExitStack(), ExitStack(), ExitStack()]
+    leases = [pool.submit(stack.enter_context, shared).result() for pool, stack in zip([one, two, two], stacks)]
+    one.submit(stacks[0].close).result()
+    print([lease.held for lease in leases])
+    try:
+        stacks[1].close()
+    except RuntimeError:
+        print([lease.held for lease in leases])
+
+async def main():
+    async with raftkv.AsyncClient(timeout=90) as other:
+        lease, mirror, both, ended = other.lease(3600), other.mirror(below), asyncio.Barrier(2), asyncio.Event()
+        async def task(is_first):
+            async with AsyncExitStack() as stack:
+                if not is_first:
+                    await both.wait()
+                own = await stack.enter_async_context(lease), await stack.enter_async_context(mirror)
+                if is_first:
+                    await both.wait()
+                await both.wait()
+                if not is_first:
+                    await ended.wait()
+                    print(own[0].held, own[1].age < float("inf"))
+            ended.set()
+        await asyncio.gather(task(True), task(False))
+asyncio.run(main())"""
+    await prints(t, source, "[False, True]", *["[False, True, True]"] * 2, "True True")
