@@ -215,6 +215,8 @@ jobs:
       # A second attempt cannot replace the artifact of the first.
       - uses: actions/upload-pages-artifact@v5
         with:
+          # The benchmarks link to .cargo/config.toml.
+          include-hidden-files: true
           name: pages-${{ github.run_attempt }}
       - id: pages
         uses: actions/deploy-pages@v5

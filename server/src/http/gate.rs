@@ -77,7 +77,7 @@ pub(super) fn waits_for_opening(path: &str) -> bool {
 }
 
 /// The reset for a gRPC call that was on its way when the gate closed. `REFUSED_STREAM` promises that nothing has
-/// happened, so gRPC repeats the call on another connection, even if it is a write.
+/// happened, so Go's gRPC repeats the call on another connection, even if it is a write. gRPC's C core fails it.
 pub(super) fn refused_stream<B>(request: &Request<B>, gate: &SharedGate) -> Option<h2::Error> {
     let is_grpc = || {
         let content = request.headers().get(header::CONTENT_TYPE);
