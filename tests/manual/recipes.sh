@@ -8,15 +8,7 @@ need_libraries
 python_recipe=(env -u PYTHONDONTWRITEBYTECODE PYTHONPATH="$libraries/python:$cache/clients-python" python3 -S)
 
 # Each block of Python is a part of one of the programs.
-the_page_shows_the_programs() {
-    python3 - <<'EOF' || fail "docs/applications/recipes.md differs from client/examples"
-import pathlib, re, sys
-programs = [path.read_text() for path in pathlib.Path("client/examples").glob("*.py")]
-blocks = re.findall(r"```python\n(.*?)```", pathlib.Path("docs/applications/recipes.md").read_text(), re.DOTALL)
-outdated = [block for block in blocks if not any(block in program for program in programs)]
-sys.exit("\n".join(outdated) or (None if blocks else "no blocks"))
-EOF
-}
+the_page_shows_the_programs() { page_shows docs/applications/recipes.md python client/examples/*.py; }
 
 # recipe NAME LANGUAGE RECIPE ARGUMENT...: starts a program, with its input from the pipe $work/NAME.input.
 recipe() {

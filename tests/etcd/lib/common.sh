@@ -89,6 +89,17 @@ from_page() {
         in_section && in_block && number == wanted' "$1" | grep . || fail "$1 has no block $3 under $2"
 }
 
+# page_shows PAGE LANGUAGE FILE...: each block of the language in the page must be a part of one of the files.
+page_shows() {
+    python3 - "$@" <<'EOF' || fail "$1 differs from its programs"
+import pathlib, re, sys
+page, *programs = [pathlib.Path(name).read_text() for name in [sys.argv[1], *sys.argv[3:]]]
+blocks = re.findall(f"```{sys.argv[2]}\n(.*?)```", page, re.DOTALL)
+outdated = [block for block in blocks if not any(block in program for program in programs)]
+sys.exit("\n".join(outdated) or (None if blocks else "no blocks"))
+EOF
+}
+
 # Benchmarks set the profile `packaged`.
 profile=debug
 need_raftkv() {

@@ -84,3 +84,10 @@ need_go() {
     go() { GOGC=400 command go "$1" -gcflags all=-dwarf=false "${@:2}"; }
     export GO111MODULE=off PATH=$GOROOT/bin:$PATH
 }
+
+# Provides `java` and `javac`: those of the system, or else those of conda-forge.
+need_java() {
+    command -v javac >/dev/null && return
+    cached java from_conda_forge openjdk=17 || skip "Java is missing: install a JDK, or micromamba"
+    export PATH=$cache/java/env/bin:$PATH
+}
