@@ -452,7 +452,9 @@ impl Session {
     /// Checks that the client may run `command`. Returns a session without restrictions for the reads that
     /// prepare it, whose results must not reach the client.
     pub(super) fn preparing(&self, command: &Command<'_>) -> Result<Session> {
-        self.admit(self.request(command)?)?;
+        // Without the idempotency key, which a client that may only read cannot store.
+        let command = CheckedCommand::new(command, self.limits()).map_err(errors::of_write)?;
+        self.admit(Request::Write(command))?;
         let login = self.login.unrestricted();
         Ok(Session {
             login,

@@ -2,7 +2,7 @@
 
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{Code, Status};
-use raftkv_harness::{Deadline, agent, block_on, eventually, post};
+use raftkv_harness::{Deadline, agent, block_on, eventually, ok, post};
 use serde_json::Value;
 
 use super::{Etcd, filled, message};
@@ -144,5 +144,26 @@ fn a_repeated_write_whose_response_is_lost_gets_a_final_error_which_says_that_it
             );
         }
         assert_eq!(etcd.put("z", "").await, last + 1, "nothing was written again");
+    });
+}
+
+#[test]
+fn a_client_without_a_login_can_check_and_send_a_key_with_a_transaction_that_only_reads() {
+    let mut cluster = start_nodes(1);
+    ok(cluster.kvctl().run(&["auth", "public", "p/"]));
+    cluster.enable_users();
+    block_on(async {
+        let stranger = Etcd::of(&cluster, 0).await.with_key("k");
+        stranger.check_idempotency().await.unwrap();
+        let txn = message!(TxnRequest {
+            success: [read(message!(RangeRequest { key: "p/a" }))]
+        });
+        let response: TxnResponse = stranger.call("KV/Txn", txn).await.unwrap();
+        assert!(response.succeeded);
+        let refused = stranger.call::<Done>("KV/Put", message!(PutRequest { key: "p/a" }));
+        assert_eq!(
+            refused.await.unwrap_err().message,
+            "etcdserver: user name is empty"
+        );
     });
 }
