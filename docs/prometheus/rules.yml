@@ -62,6 +62,14 @@ groups:
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from that of its leader: synchronise the clocks."
 
+      # A rolling change of a setting is over within the hour.
+      - alert: RaftkvSettingDiffers
+        expr: raftkv_setting_differs == 1
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "The setting {{ $labels.setting }} of {{ $labels.instance }} differs from that of other members. kvctl status shows the values."
+
       - alert: RaftkvRepair
         expr: raftkv_repair{step!="stopped"} and ignoring (step) (time() - raftkv_repair_timestamp_seconds < 86400) or raftkv_repair{step!~"stopped|done"}
         labels: {severity: ticket}

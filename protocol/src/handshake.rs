@@ -87,6 +87,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | crate::internal::HOLDINGS
     | crate::internal::PIECES
     | crate::internal::FENCING
+    | crate::internal::SHARED_SETTINGS
     | crate::internal::EXTENSIONS
     | crate::internal::OWNED_COSTS
     | FAIR_SHARES;

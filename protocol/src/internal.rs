@@ -19,7 +19,7 @@ pub use crate::wire::{begin_watch_response, encode_watch_part, peek_request};
 pub use extensions::{EXTENSIONS, ExtensionAnswer, ExtensionCommand, ExtensionRequest, feature_of_extension};
 pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
 pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
-pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore};
+pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore, SHARED_SETTINGS};
 pub use pieces::{Flush, FoundRows, PIECES, Pieces, WantedRows};
 pub use placement::{Placement, Sites};
 pub use reason::Reason;

@@ -11,8 +11,8 @@ const MAX_ARCHIVE_LAG_SECONDS = 60;
 const MAX_LEARNER_LAG_SECONDS = 30;
 const RECENT_REPAIR_SECONDS = 86400;
 
-/** Warnings of a node that the console gives once for the cluster, from the metrics. */
-const OF_CLUSTER = /^(the archive lacks|a token in use) /;
+/** Warnings of a node that the console takes from the metrics, which it has of all members. */
+const OF_CLUSTER = /^(the archive lacks|a token in use|the setting) /;
 
 /** `spare` is the number of further voters that can fail. It is negative without a majority. */
 export function quorum(members) {
@@ -81,6 +81,12 @@ function* memberWarnings(member, reported, nowSeconds) {
   }
   for (const text of reported.filter(text => text !== member.warning && !OF_CLUSTER.test(text))) {
     yield warning('warn', `${id}: ${text}`, 'Check it with', 'kvctl status');
+  }
+  for (const series of metrics.series.keys()) {
+    const [, setting] = series.match(/^raftkv_setting_differs\{setting="([\w-]+)"\}$/) ?? [];
+    if (!setting) continue;
+    yield warning('warn', `The setting ${setting} of ${id} differs from that of other members`,
+      'Give all nodes the same value. See the values with', 'kvctl status');
   }
   if (metrics.get('damaged_files_total')) {
     yield warning('bad', `${id} has found damaged files`, `Check its disk, ${rejoin}`, replace);

@@ -197,3 +197,9 @@ tests:
     promql_expr_test:
       - {expr: &LearnerLags 'count(ALERTS{alertname="RaftkvLearnerLags",alertstate="firing"})', eval_time: 0m, exp_samples: []}
       - {expr: *LearnerLags, eval_time: 5m, exp_samples: [{value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_setting_differs{job="raftkv",setting="access"}', values: '_ 1x69'}
+    promql_expr_test:
+      - {expr: &SettingDiffers 'count(ALERTS{alertname="RaftkvSettingDiffers",alertstate="firing"})', eval_time: 0m, exp_samples: []}
+      - {expr: *SettingDiffers, eval_time: 65m, exp_samples: [{value: 1}]}

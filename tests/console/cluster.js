@@ -176,6 +176,19 @@ export default () => {
     ]);
   });
 
+  it('a differing setting is shown once, with its node', async test => {
+    const ui = await open(test, await sharedNode(), 'cluster');
+    const shown = await ui.page.evaluate(async () => {
+      const { Metrics } = await import('./metrics.js');
+      const { warnings } = await import('./health.js');
+      const metrics = new Metrics('raftkv_setting_differs{setting="history-seconds"} 1');
+      const self = { id: 'a', warnings: ['the setting history-seconds differs: it is 2 on this node, but 60 on b'] };
+      const members = [{ id: 'a', voter: true, status: { ready: true }, metrics }];
+      return [...warnings({ self, leader: {}, timeMs: 0, members })].map(({ text }) => text);
+    });
+    assert.deepEqual(shown, ['The setting history-seconds of a differs from that of other members']);
+  });
+
   it('the lag of the archive is the smallest that a member reports', async test => {
     const node = await sharedNode();
     const ui = await open(test, node, 'cluster');

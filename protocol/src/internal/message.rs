@@ -19,6 +19,9 @@ use crate::{
 /// Feature bit: the listener understands [`NodeMessage`].
 pub const NODE_MESSAGES: u64 = 1 << 27;
 
+/// Feature bit: the listener understands [`NodeMessage::Settings`].
+pub const SHARED_SETTINGS: u64 = 1 << 23;
+
 /// Beginning of the frame of a [`NodeMessage`].
 const HEAD: [u8; 2] = [0, 4];
 
@@ -131,6 +134,13 @@ pub enum NodeMessage {
         /// The address of the sender.
         address: Address,
     },
+    /// Report of a member about the settings that should be equal on all nodes.
+    Settings {
+        /// Identity of the member.
+        identity: NodeId,
+        /// The name and the value of each setting. Values are compared as texts, so their spelling must not change.
+        values: Vec<(String, String)>,
+    },
 }
 
 /// One round of renewals.
@@ -177,6 +187,7 @@ impl Message {
             }
             Message::Node(NodeMessage::Outdated { .. }) if features & STATEMENTS == 0 => {}
             Message::Node(NodeMessage::Superseded { .. }) if features & FENCING == 0 => {}
+            Message::Node(NodeMessage::Settings { .. }) if features & SHARED_SETTINGS == 0 => {}
             Message::Node(message) if features & NODE_MESSAGES == 0 => {
                 if let Some(released) = message.to_released() {
                     encode_known(&released);

@@ -30,6 +30,7 @@ impl NodeMessage {
             | NodeMessage::LogTime { .. }
             | NodeMessage::Outdated { .. }
             | NodeMessage::Offer { .. }
+            | NodeMessage::Settings { .. }
             | NodeMessage::Superseded { .. }
             | NodeMessage::AskPieces(_)
             | NodeMessage::Pieces(_) => None,

@@ -258,3 +258,20 @@ fn the_answer_of_a_superseding_cluster_keeps_its_bytes_and_reaches_no_older_node
     Message::Node(message).encode(&mut nothing, KNOWN_FEATURES & !raftkv_protocol::internal::FENCING);
     assert!(nothing.is_empty());
 }
+
+#[test]
+fn a_report_of_settings_keeps_its_bytes_and_reaches_no_older_node() {
+    let message = NodeMessage::Settings {
+        identity: NodeId(7),
+        values: vec![("a".to_owned(), "1".to_owned())],
+    };
+    let encoded = sent(&message, KNOWN_FEATURES);
+    assert_eq!(encoded[2..], *b"\x11\x07\x01\x01a\x011");
+    assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
+    let mut nothing = bytes::BytesMut::new();
+    Message::Node(message).encode(
+        &mut nothing,
+        KNOWN_FEATURES & !raftkv_protocol::internal::SHARED_SETTINGS,
+    );
+    assert!(nothing.is_empty());
+}

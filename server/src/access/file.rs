@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -57,6 +58,8 @@ pub struct AccessFile {
     /// Never locked while the file is read.
     problems: Mutex<Problems>,
     leases: SharedLeases,
+    /// Checksum of the lines that are in force.
+    checksum: AtomicU32,
 }
 
 impl AccessFile {
@@ -67,7 +70,7 @@ impl AccessFile {
     pub fn open(path: &Path) -> Result<AccessFile, AccessError> {
         // Taken before the file is read: a change during the read is found by the next check.
         let stamp = FileStamp::of(path);
-        let (mut access, problems) = read(path)?;
+        let (mut access, problems, checksum) = read(path)?;
         let leases = SharedLeases::default();
         access.share(&leases);
         Ok(AccessFile {
@@ -76,7 +79,13 @@ impl AccessFile {
             problems: Mutex::new(problems),
             stamp: Mutex::new(stamp),
             leases,
+            checksum: checksum.into(),
         })
+    }
+
+    /// A number by which the members compare their files.
+    pub(crate) fn checksum(&self) -> u32 {
+        self.checksum.load(Ordering::Relaxed)
     }
 
     /// Permissions as of the last check. Never waits for the file.
@@ -130,8 +139,9 @@ impl AccessFile {
         *last = stamp;
         let content = read(&self.path);
         let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut access, found) = content.inspect_err(|error| problems.note_failure(error))?;
+        let (mut access, found, checksum) = content.inspect_err(|error| problems.note_failure(error))?;
         *problems = found;
+        self.checksum.store(checksum, Ordering::Relaxed);
         access.share(&self.leases);
         let is_news = access != *self.access();
         if is_news {
@@ -165,8 +175,8 @@ impl Access {
     }
 }
 
-/// Reads the file, and logs its doubtful lines.
-fn read(path: &Path) -> Result<(Access, Problems), AccessError> {
+/// Reads the file, and logs its doubtful lines. Also returns its checksum.
+fn read(path: &Path) -> Result<(Access, Problems, u32), AccessError> {
     let bytes =
         settled(|| fs::read(path), || thread::sleep(WRITING_PAUSE)).map_err(|source| AccessError::Read {
             path: path.to_owned(),
@@ -184,7 +194,14 @@ fn read(path: &Path) -> Result<(Access, Problems), AccessError> {
     for warning in problems.warnings() {
         tracing::warn!(file = %path.display(), "{warning}");
     }
-    Ok((access, problems))
+    Ok((access, problems, checksum(&bytes)))
+}
+
+/// A checksum that ignores empty lines, lines of comment, the order of the lines, and their endings.
+fn checksum(file: &[u8]) -> u32 {
+    let lines = file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let lines = lines.filter(|line| !line.is_empty() && !line.starts_with(b"#"));
+    lines.map(crc32c::crc32c).fold(0, u32::wrapping_add)
 }
 
 /// Reads a file that nobody is writing. `read` returns the whole content.

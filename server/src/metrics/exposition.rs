@@ -50,6 +50,11 @@ impl Collector for StatisticsCollector {
         to.cluster_versions(&statistics.info)?;
         to.sites(&statistics.info.sites)?;
         to.warnings(&statistics.warnings)?;
+        to.gauges(
+            "raftkv_setting_differs",
+            "1: this setting should be equal on all members, and this node does not have the most common value.",
+            statistics.differing_settings.iter().map(|setting| ([("setting", &*setting.name)], 1)),
+        )?;
         to.repairs(statistics)?;
         if let Some(formed) = &statistics.node.formed {
             to.consensus(formed)?;

@@ -25,6 +25,8 @@ pub(crate) struct Statistics {
     pub(crate) member_id: MemberId,
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
+    /// The settings in which this node differs from the other members.
+    pub(crate) differing_settings: Vec<crate::internal::DifferingSetting>,
     /// The members with a nearly full disk or with other data.
     pub(crate) alarms: Alarms,
     /// `None` until the node belongs to a cluster.

@@ -120,6 +120,10 @@ fn leader() -> Statistics {
         },
         info,
         warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
+        differing_settings: vec![crate::internal::DifferingSetting {
+            name: "history-mib".to_owned(),
+            warning: String::new(),
+        }],
         alarms: Default::default(),
         idempotency_keys: Some(crate::store::IdempotencyKeys {
             count: 25,

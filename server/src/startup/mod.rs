@@ -3,6 +3,7 @@
 //! ```text
 //! server.rs         starts and stops a server
 //! settings.rs       all settings as one value
+//! shared_settings.rs those that the members compare
 //! listeners.rs      binds the ports
 //! more_listeners.rs binds their further addresses, and unix sockets
 //! storage.rs        opens the data directory, by the loop of `life`
@@ -22,6 +23,7 @@ mod more_listeners;
 mod node_thread;
 mod server;
 mod settings;
+mod shared_settings;
 mod signals;
 pub(crate) mod storage;
 pub(crate) mod systemd;

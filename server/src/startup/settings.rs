@@ -69,8 +69,10 @@ impl ServerSettings {
     ) -> Result<ServerSettings, ConfigError> {
         let flags = invocation.map_or_else(LimitFlags::default, |given| given.limits);
         let etcd = invocation.and_then(|given| given.etcd.as_ref());
+        let mut replica = replica(config, invocation);
+        replica.shared = super::shared_settings::of(&replica, &flags);
         Ok(ServerSettings {
-            replica: replica(config, invocation),
+            replica,
             storage: storage(config, invocation),
             network: network(config, invocation)?,
             requests: RequestSettings {

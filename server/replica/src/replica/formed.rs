@@ -43,6 +43,7 @@ mod invariants;
 mod pause_detector;
 mod repairing;
 mod requests;
+mod settings;
 mod starting;
 pub(super) mod statistics;
 mod status;
@@ -217,6 +218,9 @@ impl Formed {
             // A statement arrives as its occasion.
             NodeMessage::Copy(_) | NodeMessage::Statement(_) => {}
             NodeMessage::Offer { identity, able_ms } => peers.offer_received(core, now, identity, able_ms),
+            NodeMessage::Settings { identity, values } => {
+                peers.settings_received(core, now, (identity, values), out)
+            }
             NodeMessage::AskPieces(request) => self.repair.pieces_asked(core, *request),
             NodeMessage::Pieces(answer) => self.repair.pieces_answered(core, now, *answer),
         }

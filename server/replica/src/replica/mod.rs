@@ -68,6 +68,7 @@ mod writing;
 pub mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
     pub use crate::replica::interface::{Found, Replica, Start};
+    pub use crate::replica::peers::settings::DifferingSetting;
     pub use crate::replica::peers::standing::FOUNDING_WAIT;
     pub use crate::replica::peers::standing::loss::RemainingFiles;
     pub use crate::replica::reading::ranges::MAX_RANGE_READS;

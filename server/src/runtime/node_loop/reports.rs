@@ -50,6 +50,7 @@ impl NodeLoop {
             info,
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
+            differing_settings: self.node.differing_settings(self.clock.now()),
             alarms: self.node.alarms(self.clock.now()),
             idempotency_keys: self.node.idempotency_keys(self.clock.now()),
             repair_times: self.repairs.times(),
@@ -104,6 +105,9 @@ impl NodeLoop {
     /// Publishes the applied users, and how far they can be trusted.
     pub(super) fn publish_users(&mut self, now: Time) {
         self.state.users.publish(&self.node, now);
+        if let Some(file) = &self.context.access {
+            self.node.note_access_file(file.checksum());
+        }
         if let Some(file) = &self.context.access
             && self.node.store().map(Store::cluster_version) > Some(ClusterVersion::V1)
         {

@@ -37,6 +37,7 @@ mod renewals;
 mod reservations;
 mod restoring;
 mod scrub;
+mod settings;
 mod several_keys;
 mod sites;
 mod snapshots;

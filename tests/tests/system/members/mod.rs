@@ -8,6 +8,7 @@ mod moves;
 mod promises;
 mod rejoin;
 mod set;
+mod settings;
 mod sites;
 
 use std::path::Path;

@@ -136,6 +136,14 @@ impl Replica {
         }
     }
 
+    /// Notes the checksum of the node's access file, which the members compare. A node without a log forgets it, so the
+    /// driver repeats it in each batch.
+    pub fn note_access_file(&mut self, checksum: u32) {
+        if let Some(formed) = self.phase.formed_mut() {
+            formed.note_access_file(checksum);
+        }
+    }
+
     /// Makes the state deviate from the log, like a defect of memory or program. Only for tests.
     #[cfg(any(test, feature = "simulation"))]
     pub fn corrupt_state(&mut self) {

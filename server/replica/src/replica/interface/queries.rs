@@ -9,6 +9,7 @@ use raftkv_raft::{self as raft, Time};
 use super::{Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::formed::alarms::Alarms;
+use crate::replica::peers::settings::DifferingSetting;
 use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::shared::mode::{Gate, Mode, Outage, SHUTTING_DOWN};
 use crate::replica::types::config::ReplicaSettings;
@@ -122,6 +123,15 @@ impl Replica {
     pub fn warnings(&self, now: Time) -> Vec<Warning> {
         let own = self.formed().into_iter().flat_map(|formed| formed.warnings(now));
         own.chain(self.reported.current(now)).collect()
+    }
+
+    /// The settings in which this node differs from the other members. They are no [`Warning`], because installed alert rules
+    /// page for each new kind of those, and would do so during a rolling change.
+    #[must_use]
+    pub fn differing_settings(&self, now: Time) -> Vec<DifferingSetting> {
+        self.formed()
+            .map(|formed| formed.differing_settings(now))
+            .unwrap_or_default()
     }
 
     /// The members with a nearly full disk or with other data.

@@ -59,6 +59,8 @@ impl Replica {
                 let mut info = self.info();
                 info.warnings
                     .extend(self.warnings(now).into_iter().map(|warning| warning.text));
+                let settings = self.differing_settings(now).into_iter();
+                info.warnings.extend(settings.map(|setting| setting.warning));
                 info.sites = self.sites(now);
                 Answer::NodeInfo(info)
             }

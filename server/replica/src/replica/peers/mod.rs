@@ -13,6 +13,7 @@
 //! raising.rs           requests to raise the cluster version
 //! hold_release.rs      the end of the hold after an import, when enough members have the data
 //! urls.rs              announcements of URLs
+//! settings.rs          the settings that should be equal on all members
 //! reachability.rs      members that cannot reach this node
 //! rooms.rs             the disk space of the members
 //! proposals.rs         the checks and the log entry of each change
@@ -39,6 +40,7 @@ mod raising;
 pub(super) mod reachability;
 mod rooms;
 mod roster_changes;
+pub(super) mod settings;
 pub(super) mod standing;
 mod urls;
 mod working_quorum;
@@ -75,6 +77,7 @@ pub(super) struct Peers {
     raising: Raising,
     offers: preference::Offers,
     lags: lags::Lags,
+    pub(super) settings: settings::SharedSettings,
 }
 
 impl Peers {
@@ -89,6 +92,7 @@ impl Peers {
             raising: Raising::default(),
             offers: preference::Offers::default(),
             lags: lags::Lags::new(),
+            settings: settings::SharedSettings::default(),
         }
     }
 
@@ -136,6 +140,7 @@ impl Peers {
         self.seek_relief(core, now, out);
         self.follow_lags(core, now);
         self.repeat_statements(core, now, out);
+        self.report_settings(core, now, out);
         forwarded
     }
 

@@ -61,6 +61,8 @@ pub struct ReplicaSettings {
     pub contacts: Vec<Address>,
     /// Time for which it listens for a cluster that lists it, before it founds one or starts a restored one.
     pub founding_wait: Duration,
+    /// The names and values of the settings that should be equal on all members. Without any, the node reports none.
+    pub shared: Vec<(String, String)>,
 }
 
 impl From<NodeConfig> for ReplicaSettings {
@@ -73,6 +75,7 @@ impl From<NodeConfig> for ReplicaSettings {
             urls: Urls::default(),
             contacts: Vec::new(),
             founding_wait: Duration::ZERO,
+            shared: Vec::new(),
         }
     }
 }
