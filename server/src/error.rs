@@ -175,12 +175,10 @@ impl ServerError {
     pub(crate) fn state_damage(&self) -> Option<String> {
         Some(match self {
             ServerError::Store(error) if error.is_damage() => match error {
-                StoreError::Damaged { file, offset, what } => {
-                    format!("{file} is damaged at byte {offset}: {what}")
+                StoreError::Io { file, source, .. } if !error.is_damage_in_engine() => {
+                    format!("{file} cannot be read: {source}")
                 }
-                StoreError::Engine { action, what } => format!("the LSM store failed while {action}: {what}"),
-                StoreError::Io { file, source, .. } => format!("{file} cannot be read: {source}"),
-                other => other.to_string(),
+                other => other.damage(),
             },
             ServerError::TablesWithoutList { directory } => {
                 format!("{}/current, the list of tables, is missing", directory.display())

@@ -19,6 +19,18 @@ pub(crate) use leases::{Admitted, LeaseCheck, Observer};
 /// Maximum number of granted prefixes that a refusal names.
 const NAMED_PREFIXES: usize = 10;
 
+/// The ends of a refusal, which say where rights come from.
+const ADVICE_FOR_FILE: &str = "; permissions are set in the file of --access";
+const ADVICE_FOR_USERS: &str = "; `kvctl whoami` shows the rights of a client, and `kvctl role` changes them";
+
+/// The text of a refusal without its advice, which is meant only for the client.
+pub(super) fn without_advice(message: &str) -> &str {
+    let mut endings = [ADVICE_FOR_FILE, ADVICE_FOR_USERS].into_iter();
+    endings
+        .find_map(|advice| message.strip_suffix(advice))
+        .unwrap_or(message)
+}
+
 /// Kind of access to keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Right {
@@ -302,10 +314,10 @@ impl Grants {
     fn refusal(&self, what: &str) -> Failure {
         let name = self.name.escape_debug();
         let origin = match self.basis {
-            Basis::File(_) => "permissions are set in the file of --access",
-            Basis::Users(_) => "`kvctl whoami` shows the rights of a client, and `kvctl role` changes them",
+            Basis::File(_) => ADVICE_FOR_FILE,
+            Basis::Users(_) => ADVICE_FOR_USERS,
         };
-        let message = format!("{name} may not {what}; {origin}");
+        let message = format!("{name} may not {what}{origin}");
         Failure::new(ErrorCode::PermissionDenied, message)
     }
 }

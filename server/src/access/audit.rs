@@ -74,9 +74,7 @@ pub(crate) fn failed_login(from: &Caller, name: Option<&str>, reason: &str) {
 /// Logs a failure if it is a missing permission.
 pub(crate) fn note_denial(client: &Client, failure: &Failure) {
     if failure.code == ErrorCode::PermissionDenied {
-        // The advice for the client follows the last semicolon.
-        let message = failure.message.rsplit_once("; ");
-        denied_call(client, message.map_or(&failure.message, |(reason, _)| reason));
+        denied_call(client, super::admission::without_advice(&failure.message));
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use crate::data_directory::identity::IdentityError;
 use crate::disk::SmallFileError;
 use crate::error::ServerError;
+use crate::internal::is_failed_read;
 use crate::life::store_of_base;
 use crate::log::LogError;
 use crate::store::base::damaged_table;
@@ -33,19 +34,12 @@ impl ServerError {
     }
 
     fn affected(&self) -> Option<&'static str> {
-        let is_unreadable = crate::internal::is_disk_fault;
         Some(match self {
             ServerError::Store(StoreError::Damaged { file, .. }) => affected_in(file),
-            ServerError::Store(StoreError::Io {
-                action: "reading",
-                file,
-                source,
-            }) if is_unreadable(source) => affected_in(file),
-            ServerError::Log(LogError::Io {
-                action: "reading",
-                source,
-                ..
-            }) if is_unreadable(source) => LOG,
+            ServerError::Store(StoreError::Io { file, source, .. }) if is_failed_read(source) => {
+                affected_in(file)
+            }
+            ServerError::Log(LogError::Io { source, .. }) if is_failed_read(source) => LOG,
             ServerError::Log(
                 LogError::Damaged { .. } | LogError::Lost { .. } | LogError::NewestLost { .. },
             )
@@ -73,8 +67,12 @@ fn affected_in(file: &str) -> &'static str {
 
 /// Names the damaged table behind an error of the engine, which does not know its file. It reads all tables.
 pub(crate) fn with_file(directory: &Path, error: ServerError) -> ServerError {
-    let ServerError::Store(StoreError::Engine { action, .. }) = &error else {
-        return error;
+    let action = match &error {
+        ServerError::Store(StoreError::Engine { action, .. }) => action,
+        ServerError::Store(of_store @ StoreError::Io { action, .. }) if of_store.is_damage_in_engine() => {
+            action
+        }
+        _ => return error,
     };
     let stores = stores_in(directory).into_iter();
     let mut damaged = stores.filter_map(|(_, base)| damaged_table(&base).ok().flatten());

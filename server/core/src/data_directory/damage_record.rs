@@ -10,6 +10,7 @@
 //! The loss of the file is safe: the next reader finds the damage again by its checksum.
 
 use raftkv_protocol::NodeId;
+use raftkv_protocol::internal::Reason;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, MAX_TEXT_BYTES, SmallFile, SmallFileError};
@@ -43,6 +44,7 @@ pub fn load<D: Disk>(disk: &D, identity: NodeId) -> Result<DamageRecord, SmallFi
             record.store = Some(StoreNumber(u64::from_le_bytes(fields.store))).filter(|store| store.0 != 0);
             record.is_stopped = fields.is_stopped;
             record.began_us = fields.began_us.map(u64::from_le_bytes);
+            record.is_read_error = Reason::ReadError.is_stated_by(&cause);
             record.cause = cause;
             Ok(record)
         }
@@ -62,6 +64,32 @@ pub fn store<D: Disk>(disk: &D, identity: NodeId, record: &DamageRecord) -> Resu
         is_stopped: record.is_stopped,
         began_us: record.began_us.map(u64::to_le_bytes),
     };
-    let cause = &record.cause;
-    FILE.replace(disk, &fields, &cause[..cause.floor_char_boundary(MAX_TEXT_BYTES)])
+    // The format has no field for a read error. All releases recognise one by a mark in the text.
+    let mark = Reason::ReadError.text();
+    let cause = &record.cause[..record.cause.floor_char_boundary(MAX_TEXT_BYTES - mark.len())];
+    let lacks_mark = record.is_read_error && !Reason::ReadError.is_stated_by(cause);
+    FILE.replace(
+        disk,
+        &fields,
+        &[cause, if lacks_mark { mark } else { "" }].concat(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disk::SimulatedDisk;
+
+    #[test]
+    fn a_read_error_outlasts_a_restart_whatever_its_text() {
+        let disk = SimulatedDisk::new(1);
+        for cause in ["the disk has failed".to_owned(), "x".repeat(2 * MAX_TEXT_BYTES)] {
+            for is_read_error in [false, true] {
+                let mut record = DamageRecord::default();
+                (record.cause, record.is_read_error) = (cause.clone(), is_read_error);
+                store(&disk, NodeId(1), &record).unwrap();
+                assert_eq!(load(&disk, NodeId(1)).unwrap().is_read_error, is_read_error);
+            }
+        }
+    }
 }

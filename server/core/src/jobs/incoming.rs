@@ -4,15 +4,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
-use raftkv_protocol::internal::Reason;
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{EntryId, NodeId};
 
 use super::mend::Mender;
 use super::{Incident, StoreFiles, remove_stores};
+use crate::internal::PartOutcome;
 use crate::internal::{Input, MendJob, Mended};
 use crate::life::{Directory, base_directory};
-use crate::replica::{PartTaken, ReceivedState, SnapshotNumber, WarningKind};
+use crate::replica::{ReceivedState, SnapshotNumber, WarningKind};
 use crate::store::snapshot::{Intake, Received, Stores, Taken};
 use crate::store::{StoreError, StoreNumber};
 
@@ -134,42 +134,45 @@ impl<D: Directory> Incoming<D> {
             directory: &self.directory,
             current: intact.map(|files| &files.base),
         };
-        let taken = match intake.take(&stores, &part.bytes) {
+        let taken = match intake.take_if_it_fits(&stores, &part.bytes) {
             Err(error) if error.is_damage() => {
                 // Only a difference reads the files of the current store.
                 match intact.filter(|_| intake.omits_history()) {
                     Some(files) => incidents.push(Incident::Damage(files.number, error)),
                     None => tracing::error!("the files of a received snapshot cannot be read: {error}"),
                 }
-                Taken::Broken("its files on this node are damaged")
+                Some(Taken::Broken("its files on this node are damaged"))
             }
             taken => taken?,
         };
         let taken = match taken {
-            Taken::Next(position) => {
+            Some(Taken::Next(position)) => {
                 self.current = Some(Reception {
                     from,
                     snapshot,
                     intake,
                 });
-                PartTaken::Wanted(position.encode())
+                PartOutcome::Wanted(position.encode())
             }
-            Taken::Broken(what) => {
-                if Reason::NoRoom.is_stated_by(what) {
-                    tracing::warn!("{}", intake.shortage());
-                    intact.map_or(Ok(()), |files| drop_history(files, incidents))?;
-                }
+            None => {
+                tracing::warn!("{}", intake.shortage());
+                intact.map_or(Ok(()), |files| drop_history(files, incidents))?;
                 drop(intake);
                 self.give_up();
-                PartTaken::Broken(what)
+                PartOutcome::NoRoom
             }
-            Taken::Whole(received) => {
+            Some(Taken::Broken(what)) => {
+                drop(intake);
+                self.give_up();
+                PartOutcome::Broken(what)
+            }
+            Some(Taken::Whole(received)) => {
                 incidents.extend(
                     intake
                         .omits_history()
                         .then(|| without_history(received.flush_metadata.revision)),
                 );
-                PartTaken::Whole(Box::new(self.keep(*received)))
+                PartOutcome::Whole(Box::new(self.keep(*received)))
             }
         };
         Ok(Input::PartTaken {

@@ -55,10 +55,8 @@ impl Fault {
     /// Returns whether the disk has failed to read. That can pass.
     pub(super) fn is_read_error(&self) -> bool {
         match self {
-            Fault::Store(error @ StoreError::Io { .. }) => error.is_damage(),
-            Fault::Log(LogError::Io { action, source, .. }) => {
-                *action == "reading" && crate::store::is_disk_fault(source)
-            }
+            Fault::Store(error @ StoreError::Io { .. }) => error.is_damage() && !error.is_damage_in_engine(),
+            Fault::Log(LogError::Io { source, .. }) => crate::store::is_failed_read(source),
             _ => false,
         }
     }
@@ -93,6 +91,7 @@ impl Fault {
             | Fault::Log(LogError::Damaged { file, offset, what }) => {
                 format!("{file} is damaged at byte {offset} ({what})")
             }
+            Fault::Store(error) if error.is_damage_in_engine() => error.damage(),
             Fault::Store(StoreError::Io { file, source, .. })
             | Fault::Log(LogError::Io { file, source, .. }) => {
                 format!("{file} cannot be read ({source})")

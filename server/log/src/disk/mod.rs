@@ -13,6 +13,7 @@ pub mod crash;
 mod file_times;
 #[doc(hidden)]
 pub mod hang;
+mod operation;
 mod real;
 mod small_file;
 
@@ -21,6 +22,8 @@ use std::io;
 pub use aligned::AlignedBuffer;
 #[doc(hidden)]
 pub use anchor::Anchor;
+#[doc(hidden)]
+pub use operation::{Operation, errno_of};
 pub use real::{DataDirectoryError, RealDisk, RealFile};
 pub use real::{LOCK_FILE, create_private_directory, free_bytes_of};
 pub use small_file::SmallFileError;

@@ -11,7 +11,7 @@ use rustix::fs::StatVfs;
 use thiserror::Error;
 
 use super::aligned::is_aligned;
-use super::{Anchor, Disk, DiskFile, Folders, crash, hang};
+use super::{Anchor, Disk, DiskFile, Folders, Operation, crash, hang};
 use crate::system;
 
 /// File that a server locks while it uses the directory. It contains the process id, for the error message of
@@ -149,34 +149,40 @@ impl RealDisk {
 
 impl Folders for RealDisk {
     fn folder(&self, name: &str) -> io::Result<RealDisk> {
-        Ok(RealDisk {
-            directory: Arc::new(Directory {
-                anchor: Anchor::open(&self.path_of(name)?)?,
-                lock: self.directory.lock.clone(),
-                locked_root: self.directory.locked_root.clone(),
-                was_cut_short: self.directory.was_cut_short,
-            }),
+        Operation::Inspect.run(|| {
+            Ok(RealDisk {
+                directory: Arc::new(Directory {
+                    anchor: Anchor::open(&self.path_of(name)?)?,
+                    lock: self.directory.lock.clone(),
+                    locked_root: self.directory.locked_root.clone(),
+                    was_cut_short: self.directory.was_cut_short,
+                }),
+            })
         })
     }
 
     fn create_folder(&self, name: &str) -> io::Result<RealDisk> {
-        crash::call()?;
-        match create_private_directory(&self.path_of(name)?) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            Ok(()) | Err(_) => self.sync_directory()?,
-        }
-        self.folder(name)
+        Operation::Write.run(|| {
+            crash::call()?;
+            match create_private_directory(&self.path_of(name)?) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+                Ok(()) | Err(_) => self.sync_directory()?,
+            }
+            self.folder(name)
+        })
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
-        crash::call()?;
-        let path = self.path_of(name)?;
-        match fs::symlink_metadata(&path) {
-            Ok(found) if found.is_dir() => fs::remove_dir_all(path),
-            Ok(_) => fs::remove_file(path),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => Err(error),
-        }
+        Operation::Write.run(|| {
+            crash::call()?;
+            let path = self.path_of(name)?;
+            match fs::symlink_metadata(&path) {
+                Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+                Ok(_) => fs::remove_file(path),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+                Err(error) => Err(error),
+            }
+        })
     }
 }
 
@@ -265,55 +271,69 @@ impl Disk for RealDisk {
     type File = RealFile;
 
     fn list(&self) -> io::Result<Vec<String>> {
-        let mut names = Vec::new();
-        for entry in fs::read_dir(self.path_of("")?)? {
-            // The program creates no names that are not UTF-8.
-            if let Ok(name) = entry?.file_name().into_string()
-                && name != LOCK_FILE
-            {
-                names.push(name);
+        Operation::Inspect.run(|| {
+            let mut names = Vec::new();
+            for entry in fs::read_dir(self.path_of("")?)? {
+                // The program creates no names that are not UTF-8.
+                if let Ok(name) = entry?.file_name().into_string()
+                    && name != LOCK_FILE
+                {
+                    names.push(name);
+                }
             }
-        }
-        Ok(names)
+            Ok(names)
+        })
     }
 
     fn open(&self, name: &str) -> io::Result<RealFile> {
-        let path = self.path_of(name)?;
-        let file = OpenOptions::new().read(true).write(true).open(&path)?;
-        Ok(RealFile::new(file, &path))
+        Operation::Inspect.run(|| {
+            let path = self.path_of(name)?;
+            let file = OpenOptions::new().read(true).write(true).open(&path)?;
+            Ok(RealFile::new(file, &path))
+        })
     }
 
     fn open_to_read(&self, name: &str) -> io::Result<RealFile> {
-        let file = File::open(self.path_of(name)?)?;
-        Ok(RealFile { file, direct: None })
+        Operation::Inspect.run(|| {
+            let file = File::open(self.path_of(name)?)?;
+            Ok(RealFile { file, direct: None })
+        })
     }
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
-        crash::call()?;
-        let path = self.path_of(name)?;
-        let mut options = OpenOptions::new();
-        let file = options
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(PRIVATE_FILE)
-            .open(&path)?;
-        Ok(RealFile::new(file, &path))
+        Operation::Write.run(|| {
+            crash::call()?;
+            let path = self.path_of(name)?;
+            let mut options = OpenOptions::new();
+            let file = options
+                .read(true)
+                .write(true)
+                .create_new(true)
+                .mode(PRIVATE_FILE)
+                .open(&path)?;
+            Ok(RealFile::new(file, &path))
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        crash::call()?;
-        fs::rename(self.path_of(from)?, self.path_of(to)?)
+        Operation::Write.run(|| {
+            crash::call()?;
+            fs::rename(self.path_of(from)?, self.path_of(to)?)
+        })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        crash::call()?;
-        fs::remove_file(self.path_of(name)?)
+        Operation::Write.run(|| {
+            crash::call()?;
+            fs::remove_file(self.path_of(name)?)
+        })
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        crash::call()?;
-        self.directory.anchor.handle.sync_all().map_err(name_missing_sync)
+        Operation::Sync.run(|| {
+            crash::call()?;
+            self.directory.anchor.handle.sync_all().map_err(name_missing_sync)
+        })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -376,38 +396,46 @@ impl RealFile {
 
 impl DiskFile for RealFile {
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Operation::Inspect.run(|| Ok(self.file.metadata()?.len()))
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.file.read_exact_at(buffer, offset)
+        Operation::Read.run(|| self.file.read_exact_at(buffer, offset))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        crash::call()?;
-        self.file.write_all_at(bytes, offset)
+        Operation::Write.run(|| {
+            crash::call()?;
+            self.file.write_all_at(bytes, offset)
+        })
     }
 
     fn shrink(&self, length: u64) -> io::Result<()> {
-        crash::call()?;
-        self.file.set_len(length)
+        Operation::Write.run(|| {
+            crash::call()?;
+            self.file.set_len(length)
+        })
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        crash::call()?;
-        self.file.sync_data()
+        Operation::Sync.run(|| {
+            crash::call()?;
+            self.file.sync_data()
+        })
     }
 
     fn write_around_cache(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        crash::call()?;
-        // Write and sync of 32 KiB: 77 us instead of 100 to 150 through the page cache, with half of the CPU.
-        if let Some(written) = self.write_directly(bytes, offset) {
-            return written;
-        }
-        self.file.write_all_at(bytes, offset)?;
-        // A later sync then has little left to do, and syncs of other files meanwhile do not wait for these pages.
-        system::start_writeback(&self.file, offset, bytes.len() as u64);
-        Ok(())
+        Operation::Write.run(|| {
+            crash::call()?;
+            // Write and sync of 32 KiB: 77 us instead of 100 to 150 through the page cache, with half of the CPU.
+            if let Some(written) = self.write_directly(bytes, offset) {
+                return written;
+            }
+            self.file.write_all_at(bytes, offset)?;
+            // A later sync then has little left to do, and syncs of other files meanwhile do not wait for these pages.
+            system::start_writeback(&self.file, offset, bytes.len() as u64);
+            Ok(())
+        })
     }
 }
 

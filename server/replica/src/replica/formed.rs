@@ -90,6 +90,7 @@ use super::writing::forwarding::{Forwarded, Forwards};
 use super::writing::writes::Writes;
 use super::{FormedStatistics, LogEvent, Origin, Restored, ScrubStatus, Warning};
 use crate::log::Extent;
+use crate::replica::types::damage_record::Finding;
 use crate::replica::{Input, Output};
 use crate::store::history::HistoryStatistics;
 use crate::store::{MemtableNumber, StoreNumber};
@@ -306,7 +307,10 @@ impl Formed {
                 self.sendings.log_cut(&mut self.core, now, base.index, out);
             }
             Input::FreeSpace(measurement) => self.space_measured(now, measurement, out),
-            Input::StateDamaged { cause } => is_repairable = self.state_damaged(&cause, out),
+            Input::StateDamaged { cause } => is_repairable = self.state_damaged(&cause, Finding::Damage, out),
+            Input::StateUnreadable { cause } => {
+                is_repairable = self.state_damaged(&cause, Finding::ReadError, out)
+            }
             Input::FetchDamaged { fetch, damage } => is_repairable = self.log_damaged(damage, Some(fetch)),
             Input::DamageLocated { cause } => self.repair.describe(cause),
             Input::Rechecked(result) => self.repair.rechecked(&self.core, now, result),

@@ -29,12 +29,18 @@ impl NodeLoop {
         let Some(cause) = error.state_damage() else {
             return Err(error);
         };
-        if self.handle(Input::StateDamaged { cause: cause.clone() }) == Handled::Unrepairable {
+        let input = match &error {
+            ServerError::Store(error) if error.is_read_error() => {
+                Input::StateUnreadable { cause: cause.clone() }
+            }
+            _ => Input::StateDamaged { cause: cause.clone() },
+        };
+        if self.handle(input) == Handled::Unrepairable {
             return Err(error);
         }
         if is_new {
             tracing::error!("the state is damaged, so this node stops serving, and keeps voting: {cause}");
-            if matches!(error, ServerError::Store(StoreError::Engine { .. })) {
+            if matches!(&error, ServerError::Store(error) if error.is_damage_in_engine()) {
                 self.snapshots.locate_damage();
             }
         }

@@ -5,24 +5,20 @@ use std::io;
 use rustix::io::Errno;
 use thiserror::Error;
 
-use crate::disk::is_full;
+use crate::disk::{Operation, errno_of, is_full};
 
 /// Reason why the store's files (LSM store, history, pointer) cannot be used. After a failed write the
 /// process stops, because the content of the disk is unknown (R37). A flush that only lacks space is repeated.
 #[derive(Debug, Error)]
 #[allow(missing_docs)]
 pub enum StoreError {
-    #[error(
-        "{action} {file} failed: {source}; the node must stop, because the content of the disk is unknown"
-    )]
+    #[error("{}", io_text(action, file, source))]
     Io {
         action: &'static str,
         file: String,
         source: io::Error,
     },
-    #[error(
-        "the LSM store failed while {action}: {what}; the node must stop. If this happens again after a restart, replace this node (kvctl member replace NAME)"
-    )]
+    #[error("{}", engine_text(action, what))]
     Engine { action: &'static str, what: String },
     #[error(
         "the disk is full: the LSM store failed while {action}; free disk space (--disk-reserve-mib sets the reserve) and start this node again"
@@ -44,36 +40,80 @@ pub enum StoreError {
     Stopped,
 }
 
-/// Start of `what` in [`StoreError::Engine`] if the engine has read invalid data.
-pub(super) const UNREADABLE: &str = "a file is damaged or missing";
+/// `file` in an error of the engine, which does not know its file.
+const ENGINE: &str = "the LSM store";
 
-/// `action` in [`StoreError::Engine`] after which the list of tables on the disk is unknown.
-const CHANGING_TABLES: &str = "changing its list of tables";
+/// The payload of a [`StoreError::Io`] in which the engine has read invalid data. The released variants have no other place
+/// for a value.
+#[derive(Debug, Error)]
+#[error("a file is damaged or missing ({what})")]
+struct Unreadable {
+    what: String,
+    errno: Option<Errno>,
+}
 
-/// `what` in [`StoreError::Engine`] if a full disk has caused that.
-const DISK_FULL: &str = "the disk is full";
+fn unreadable_in(source: &io::Error) -> Option<&Unreadable> {
+    source.get_ref()?.downcast_ref()
+}
+
+fn io_text(action: &str, file: &str, source: &io::Error) -> String {
+    match unreadable_in(source) {
+        Some(_) => engine_text(action, &source.to_string()),
+        None => format!(
+            "{action} {file} failed: {source}; the node must stop, because the content of the disk is unknown"
+        ),
+    }
+}
+
+fn engine_text(action: &str, what: &str) -> String {
+    format!(
+        "the LSM store failed while {action}: {what}; the node must stop. If this happens again after a restart, replace \
+         this node (kvctl member replace NAME)"
+    )
+}
 
 /// Returns whether the file system has found wrong data or metadata.
 pub(super) fn is_corrupt(error: &io::Error) -> bool {
-    Errno::from_io_error(error).is_some_and(|errno| crate::system::CORRUPTION_ERRORS.contains(&errno))
+    errno_of(error).is_some_and(|errno| crate::system::CORRUPTION_ERRORS.contains(&errno))
 }
 
 /// Returns whether the disk or the file system itself has failed, not a limit or a permission.
 #[must_use]
 #[doc(hidden)]
 pub fn is_disk_fault(error: &io::Error) -> bool {
-    Errno::from_io_error(error) == Some(Errno::IO) || is_corrupt(error)
+    errno_of(error) == Some(Errno::IO) || is_corrupt(error)
+}
+
+/// Returns whether the disk has failed to read the content of a file.
+#[must_use]
+#[doc(hidden)]
+pub fn is_failed_read(error: &io::Error) -> bool {
+    Operation::of(error) == Some(Operation::Read) && is_disk_fault(error)
 }
 
 impl StoreError {
-    /// This error, for an engine that it has interrupted while it changed its list of tables.
+    /// The error of an engine that has read invalid data. `errno` is that of the read, if it has failed.
+    pub(super) fn unreadable(action: &'static str, what: String, errno: Option<Errno>) -> StoreError {
+        io_error(action, ENGINE)(io::Error::new(
+            io::ErrorKind::InvalidData,
+            Unreadable { what, errno },
+        ))
+    }
+
+    /// This error, for an engine that it has interrupted while it changed its list of tables. The list on the disk is
+    /// unknown then, so the step is not repeated, and nothing counts as damage.
     pub(super) fn while_changing_tables(self) -> StoreError {
+        if self.is_full() {
+            return io_error("changing the list of tables of", ENGINE)(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "the disk is full",
+            ));
+        }
         StoreError::Engine {
-            action: CHANGING_TABLES,
+            action: "changing its list of tables",
             what: match self {
                 StoreError::Engine { what, .. } => what,
-                StoreError::BaseFull { .. } => DISK_FULL.to_owned(),
-                other => other.to_string(),
+                other => other.damage(),
             },
         }
     }
@@ -84,18 +124,20 @@ impl StoreError {
         match self {
             StoreError::BaseFull { .. } => true,
             StoreError::Io { source, .. } => is_full(source),
-            StoreError::Engine { what, .. } => what == DISK_FULL,
             _ => false,
         }
     }
 
     /// Returns whether the failed operation can be repeated when the disk has space. A failed sync may have dropped
-    /// earlier writes, so it counts only if their file is discarded, as those of the LSM store are (R37).
+    /// earlier writes, so it counts only if their file is discarded, as those of the LSM store are (R37). An unknown
+    /// operation may have been a sync.
     #[doc(hidden)]
     pub fn only_lacks_space(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
-            StoreError::Io { action, source, .. } => is_full(source) && !action.starts_with("syncing"),
+            StoreError::Io { source, .. } => {
+                is_full(source) && Operation::of(source).is_some_and(|operation| operation != Operation::Sync)
+            }
             _ => false,
         }
     }
@@ -115,6 +157,9 @@ impl StoreError {
             StoreError::Damaged { file, offset, what } => {
                 format!("{file} is damaged at byte {offset}: {what}")
             }
+            StoreError::Io { action, source, .. } if self.is_damage_in_engine() => {
+                format!("{ENGINE} failed while {action}: {source}")
+            }
             StoreError::Io { action, file, source } => format!("{action} {file} failed: {source}"),
             other => other.to_string(),
         }
@@ -126,42 +171,51 @@ impl StoreError {
     pub fn is_damage(&self) -> bool {
         match self {
             StoreError::Damaged { .. } => true,
-            StoreError::Engine { action, what } => *action != CHANGING_TABLES && what.starts_with(UNREADABLE),
-            StoreError::Io { action, source, .. } => match *action {
-                "reading" => is_disk_fault(source),
-                "opening" | "listing" | "measuring" => is_corrupt(source),
-                _ => false,
+            StoreError::Io { source, .. } => match Operation::of(source) {
+                Some(Operation::Read) => is_disk_fault(source),
+                Some(Operation::Inspect) => is_corrupt(source),
+                Some(Operation::Write | Operation::Sync) => false,
+                None => self.is_damage_in_engine(),
             },
-            StoreError::BaseFull { .. }
+            StoreError::Engine { .. }
+            | StoreError::BaseFull { .. }
             | StoreError::UnexpectedFile { .. }
             | StoreError::NewerFormat { .. }
             | StoreError::Stopped => false,
         }
     }
+
+    /// Returns whether the engine has found damage, in a file that it does not name.
+    #[doc(hidden)]
+    pub fn is_damage_in_engine(&self) -> bool {
+        matches!(self, StoreError::Io { source, .. } if unreadable_in(source).is_some())
+    }
+
+    /// Returns whether the damage is `EIO`. An outage of network storage gives that too, so it can pass.
+    #[doc(hidden)]
+    pub fn is_read_error(&self) -> bool {
+        let StoreError::Io { source, .. } = self else {
+            return false;
+        };
+        let errno = unreadable_in(source).map_or_else(|| errno_of(source), |unreadable| unreadable.errno);
+        self.is_damage() && errno == Some(Errno::IO)
+    }
 }
 
-/// Creates an error that names the file and the failed action.
+/// Like [`io_error`], for a call that bypasses [`Disk`](crate::disk::Disk), so that its error names no operation yet.
+pub(crate) fn fs_error(
+    operation: Operation,
+    action: &'static str,
+    file: &str,
+) -> impl FnOnce(io::Error) -> StoreError {
+    move |source| io_error(action, file)(operation.failed(source))
+}
+
+/// Creates an error that names the file and the failed action. The action is only text: nothing is decided by it.
 pub(crate) fn io_error(action: &'static str, file: &str) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io {
         action,
         file: file.to_owned(),
         source,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    #[cfg(target_os = "linux")]
-    fn corruption_that_a_file_system_reports_to_a_reader_is_damage() {
-        let is_damage = |action, errno: Errno| io_error(action, "file")(errno.into()).is_damage();
-        for errno in [Errno::UCLEAN, Errno::BADMSG] {
-            assert!(is_damage("reading", errno) && is_damage("opening", errno));
-            assert!(!is_damage("writing", errno));
-        }
-        assert!(is_damage("reading", Errno::IO));
-        assert!(!is_damage("reading", Errno::ACCESS) && !is_damage("syncing", Errno::IO));
     }
 }

@@ -111,7 +111,7 @@ pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;
 pub use error::StoreError;
 #[doc(hidden)]
-pub use error::is_disk_fault;
+pub use error::{is_disk_fault, is_failed_read};
 #[doc(hidden)]
 pub use flush::continue_flush;
 pub use flush::pressure::Pressure;

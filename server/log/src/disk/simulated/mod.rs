@@ -47,7 +47,7 @@ use thiserror::Error;
 use self::directory::InodeId;
 use self::state::{Countdown, Faults, State};
 use self::steps::{Step, pause};
-use super::{Disk, DiskFile, Folders};
+use super::{Disk, DiskFile, Folders, Operation};
 
 /// A hidden file, by which an empty folder exists.
 const FOLDER_MARK: &str = ".";
@@ -295,53 +295,65 @@ impl Disk for SimulatedDisk {
     type File = SimulatedFile;
 
     fn list(&self) -> io::Result<Vec<String>> {
-        self.state().change_directory(|state| {
-            let within = state
-                .directory
-                .cached()
-                .keys()
-                .filter_map(|path| path.strip_prefix(&*self.prefix));
-            let names = within.map(|path| path.split_once('/').map_or(path, |(folder, _)| folder));
-            let mut names: Vec<_> = names
-                .filter(|name| *name != FOLDER_MARK)
-                .map(str::to_owned)
-                .collect();
-            names.dedup();
-            Ok(names)
+        Operation::Inspect.run(|| {
+            self.state().change_directory(|state| {
+                let within = state
+                    .directory
+                    .cached()
+                    .keys()
+                    .filter_map(|path| path.strip_prefix(&*self.prefix));
+                let names = within.map(|path| path.split_once('/').map_or(path, |(folder, _)| folder));
+                let mut names: Vec<_> = names
+                    .filter(|name| *name != FOLDER_MARK)
+                    .map(str::to_owned)
+                    .collect();
+                names.dedup();
+                Ok(names)
+            })
         })
     }
 
     fn open(&self, name: &str) -> io::Result<SimulatedFile> {
-        let mut state = self.state();
-        let inode = state.change_directory(|state| state.directory.find(&self.path_of(name)))?;
-        Ok(self.file(inode, state.life))
+        Operation::Inspect.run(|| {
+            let mut state = self.state();
+            let inode = state.change_directory(|state| state.directory.find(&self.path_of(name)))?;
+            Ok(self.file(inode, state.life))
+        })
     }
 
     fn create(&self, name: &str) -> io::Result<SimulatedFile> {
-        pause(Step::Name);
-        let mut state = self.state();
-        let inode = state.change_directory(|state| {
-            let inode = state.add_inode();
-            state.directory.create(&self.path_of(name), inode).map(|()| inode)
-        })?;
-        Ok(self.file(inode, state.life))
+        Operation::Write.run(|| {
+            pause(Step::Name);
+            let mut state = self.state();
+            let inode = state.change_directory(|state| {
+                let inode = state.add_inode();
+                state.directory.create(&self.path_of(name), inode).map(|()| inode)
+            })?;
+            Ok(self.file(inode, state.life))
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        pause(Step::Name);
-        self.state()
-            .change_directory(|state| state.directory.rename(&self.path_of(from), &self.path_of(to)))
+        Operation::Write.run(|| {
+            pause(Step::Name);
+            self.state()
+                .change_directory(|state| state.directory.rename(&self.path_of(from), &self.path_of(to)))
+        })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        pause(Step::Name);
-        self.state()
-            .change_directory(|state| state.remove(&self.path_of(name)))
+        Operation::Write.run(|| {
+            pause(Step::Name);
+            self.state()
+                .change_directory(|state| state.remove(&self.path_of(name)))
+        })
     }
 
     fn sync_directory(&self) -> io::Result<()> {
-        pause(Step::Sync);
-        self.state().sync_directory()
+        Operation::Sync.run(|| {
+            pause(Step::Sync);
+            self.state().sync_directory()
+        })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -352,28 +364,34 @@ impl Disk for SimulatedDisk {
 
 impl Folders for SimulatedDisk {
     fn folder(&self, name: &str) -> io::Result<SimulatedDisk> {
-        self.open(&format!("{name}/{FOLDER_MARK}"))?;
-        Ok(SimulatedDisk {
-            state: self.state.clone(),
-            prefix: Arc::from(self.path_of(name) + "/"),
+        Operation::Inspect.run(|| {
+            self.open(&format!("{name}/{FOLDER_MARK}"))?;
+            Ok(SimulatedDisk {
+                state: self.state.clone(),
+                prefix: Arc::from(self.path_of(name) + "/"),
+            })
         })
     }
 
     fn create_folder(&self, name: &str) -> io::Result<SimulatedDisk> {
-        match self.create(&format!("{name}/{FOLDER_MARK}")) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-            Ok(_) | Err(_) => self.sync_directory()?,
-        }
-        self.folder(name)
+        Operation::Write.run(|| {
+            match self.create(&format!("{name}/{FOLDER_MARK}")) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
+                Ok(_) | Err(_) => self.sync_directory()?,
+            }
+            self.folder(name)
+        })
     }
 
     fn remove_all(&self, name: &str) -> io::Result<()> {
-        let paths = self.state().directory.paths_at(&self.path_of(name));
-        // The mark of the folder goes last.
-        paths
-            .iter()
-            .rev()
-            .try_for_each(|path| self.remove(&path[self.prefix.len()..]))
+        Operation::Write.run(|| {
+            let paths = self.state().directory.paths_at(&self.path_of(name));
+            // The mark of the folder goes last.
+            paths
+                .iter()
+                .rev()
+                .try_for_each(|path| self.remove(&path[self.prefix.len()..]))
+        })
     }
 }
 
@@ -390,27 +408,35 @@ impl SimulatedFile {
 
 impl DiskFile for SimulatedFile {
     fn len(&self) -> io::Result<u64> {
-        let mut state = self.state()?;
-        state.change_directory(|state| state.inode(self.inode).map(|inode| inode.cached().len() as u64))
+        Operation::Inspect.run(|| {
+            let mut state = self.state()?;
+            state.change_directory(|state| state.inode(self.inode).map(|inode| inode.cached().len() as u64))
+        })
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        self.state()?.read(self.inode, buffer, offset)
+        Operation::Read.run(|| self.state()?.read(self.inode, buffer, offset))
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        pause(Step::Write);
-        self.state()?.write(self.inode, bytes, offset)
+        Operation::Write.run(|| {
+            pause(Step::Write);
+            self.state()?.write(self.inode, bytes, offset)
+        })
     }
 
     fn shrink(&self, length: u64) -> io::Result<()> {
-        pause(Step::Write);
-        let mut state = self.state()?;
-        state.change_directory(|state| state.shrink(self.inode, length))
+        Operation::Write.run(|| {
+            pause(Step::Write);
+            let mut state = self.state()?;
+            state.change_directory(|state| state.shrink(self.inode, length))
+        })
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        pause(Step::Sync);
-        self.state()?.sync(self.inode)
+        Operation::Sync.run(|| {
+            pause(Step::Sync);
+            self.state()?.sync(self.inode)
+        })
     }
 }

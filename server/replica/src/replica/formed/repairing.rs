@@ -11,6 +11,7 @@ use crate::replica::shared::core::Ending;
 use crate::replica::shared::mode::DAMAGED;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::receiving::NewState;
+use crate::replica::types::damage_record::Finding;
 use crate::replica::types::mend::Mended;
 use crate::replica::{DamageRecord, Input};
 use crate::store::history::HistoryRepair;
@@ -24,9 +25,14 @@ impl Formed {
     }
 
     /// Begins a repair, unless one is under way. Returns `false` if this node cannot repair itself.
-    pub(in crate::replica) fn state_damaged(&mut self, cause: &str, out: &mut Outbox) -> bool {
+    pub(in crate::replica) fn state_damaged(
+        &mut self,
+        cause: &str,
+        finding: Finding,
+        out: &mut Outbox,
+    ) -> bool {
         if !self.core.is_damaged && self.core.can_repair() {
-            self.repair.begin(&self.core, cause);
+            self.repair.begin(&self.core, cause, finding);
             self.stop_using_state(out);
         }
         self.core.is_damaged

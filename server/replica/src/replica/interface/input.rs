@@ -54,7 +54,11 @@ impl Replica {
                 if self.is_stopping && message.body == RaftBody::TimeoutNow => {}
             input => match &mut self.phase {
                 Phase::Formed(formed) => return formed.handle(now, input, &mut self.out),
-                _ if matches!(input, Input::StateDamaged { .. } | Input::FetchDamaged { .. }) => {
+                _ if matches!(
+                    input,
+                    Input::StateDamaged { .. } | Input::StateUnreadable { .. } | Input::FetchDamaged { .. }
+                ) =>
+                {
                     return Handled::Unrepairable;
                 }
                 Phase::Newcomer(_) => self.handle_unformed(now, input),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::internal::Message;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, Failure, PeerMessage, Request, Response, Revision};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write, WriteNumber};
 
@@ -11,6 +12,7 @@ use crate::cold_files::FilesChecked;
 use crate::membership::Membership;
 use crate::replica::shared::input::ReadOptions;
 use crate::replica::shared::space::Measurement;
+use crate::replica::types::carried::PartOutcome;
 use crate::replica::{
     ForwardOutcome, Hop, Input, LogEvent, LookupNumber, Output, PartTaken, Quarantine, SnapshotNumber, Token,
     WatchBegin,
@@ -208,7 +210,6 @@ pub(super) fn input_of(event: Event, read: impl FnOnce(Token) -> ReadOptions) ->
         LogCut { base },
         SnapshotOpened { snapshot, last },
         PartRead { snapshot, part },
-        PartTaken { from, snapshot, taken },
 
         WallClock { origin_us },
         Shutdown {}
@@ -216,9 +217,19 @@ pub(super) fn input_of(event: Event, read: impl FnOnce(Token) -> ReadOptions) ->
         Event::Request { token, request, hop, deadline } => {
             Input::Request { token, request, hop, deadline, read: read(token) }
         }
+        Event::PartTaken { from, snapshot, taken } => Input::PartTaken { from, snapshot, taken: outcome_of(taken) },
         Event::FreeSpace { bytes } => Input::FreeSpace(Measurement::of_free(bytes)),
         Event::Peer(message) => Message::from_released(message).into(),
         Event::FilesChecked(checked) => Input::FilesChecked { checked, of_log: None },
+    }
+}
+
+fn outcome_of(taken: PartTaken) -> PartOutcome {
+    match taken {
+        PartTaken::Wanted(position) => PartOutcome::Wanted(position),
+        PartTaken::Whole(state) => PartOutcome::Whole(state),
+        PartTaken::Broken(what) if Reason::NoRoom.is_stated_by(what) => PartOutcome::NoRoom,
+        PartTaken::Broken(what) => PartOutcome::Broken(what),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use raftkv_protocol::internal::Reason;
 #[cfg(doc)]
 use raftkv_protocol::{Answer, Request};
 use raftkv_protocol::{Header, MemberId, MemberList, NodeId, NodeInfo, Repair, Revision, Status, Urls};
@@ -110,7 +111,8 @@ impl Node {
 
     /// Tells the node what its data directory remembers about damage. It must follow [`Node::set_repair`], and precede
     /// all events and polls.
-    pub fn set_damage_record(&mut self, record: DamageRecord) {
+    pub fn set_damage_record(&mut self, mut record: DamageRecord) {
+        record.is_read_error |= Reason::ReadError.is_stated_by(&record.cause);
         self.note_found(|found| found.damage = record);
     }
 
@@ -171,7 +173,11 @@ impl Node {
     #[must_use]
     pub fn state_damaged(&mut self, cause: &str) -> bool {
         let cause = cause.to_owned();
-        self.pass(Input::StateDamaged { cause }) == Handled::Accepted
+        let input = match Reason::ReadError.is_stated_by(&cause) {
+            true => Input::StateUnreadable { cause },
+            false => Input::StateDamaged { cause },
+        };
+        self.pass(input) == Handled::Accepted
     }
 
     /// Replaces the cause of [`Node::state_damaged`] by a more exact one.

@@ -30,6 +30,7 @@ use raftkv_raft::{self as raft, EntryId, Index, RoleName, Time};
 use crate::membership::Membership;
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
+use crate::replica::types::damage_record::Finding;
 use crate::replica::types::damage_record::MOST_REPAIRS;
 use crate::replica::types::mend::{MendScope, Mended};
 use crate::replica::types::output::Output;
@@ -129,7 +130,7 @@ impl StateRepair {
     /// Tries to mend single values. A read error can pass, so it causes no write. The second damage of a day checks all
     /// values, so that one bad disk does not use up the repairs file by file.
     fn begin_mend(&mut self, core: &Core) {
-        if matches!(self.stage, Stage::Fetching) && !self.record.is_read_error() {
+        if matches!(self.stage, Stage::Fetching) && !self.record.is_read_error {
             let [.., before_us, last_us] = self.record.began_us;
             let is_repeated =
                 before_us != 0 && Duration::from_micros(last_us.abs_diff(before_us)) < REPAIR_PERIOD;
@@ -142,18 +143,19 @@ impl StateRepair {
     }
 
     /// Begins a repair.
-    pub(crate) fn begin(&mut self, core: &Core, cause: &str) {
+    pub(crate) fn begin(&mut self, core: &Core, cause: &str, finding: Finding) {
         mark("damaged state found");
         self.stage = Stage::Found;
         self.record.store = Some(core.store_number);
         cause.clone_into(&mut self.record.cause);
+        self.record.is_read_error = finding == Finding::ReadError;
         self.fetching.begin_anew();
         self.recheck.begin_anew();
     }
 
     /// Replaces the description of the damage.
     pub(crate) fn describe(&mut self, cause: String) {
-        if !self.record.is_read_error() {
+        if !self.record.is_read_error {
             self.record.cause = cause;
         }
     }
@@ -161,7 +163,7 @@ impl StateRepair {
     /// Counts the damage unless it can pass, and decides whether it is repaired. A diverged replica is left to the
     /// operator.
     fn count(&mut self, core: &Core, now: Time) {
-        if !self.record.is_read_error() || mutant("read_errors_use_up_repairs") {
+        if !self.record.is_read_error || mutant("read_errors_use_up_repairs") {
             let now_us = core.clock.own_wall_us(now).unwrap_or(1);
             let [oldest_us, ..] = self.record.began_us;
             let age = Duration::from_micros(now_us.abs_diff(oldest_us));
@@ -224,7 +226,7 @@ impl StateRepair {
             }
         } else if matches!(self.stage, Stage::Fetching)
             && self.mending.is_at_rest()
-            && self.recheck.is_final(self.record.is_read_error())
+            && self.recheck.is_final(self.record.is_read_error)
         {
             // A new store needs as much room as a copy.
             let scope = match self.fetching.lacks_room() {

@@ -10,8 +10,9 @@ use super::warnings::Warning;
 use crate::client::ClientKey;
 use crate::cold_files::FilesChecked;
 use crate::log::LogDamage;
+use crate::replica::types::carried::PartOutcome;
 use crate::replica::types::mend::Mended;
-use crate::replica::{ForwardOutcome, Hop, LookupNumber, PartTaken, SnapshotNumber, Token};
+use crate::replica::{ForwardOutcome, Hop, LookupNumber, SnapshotNumber, Token};
 use crate::store::history::{HistoryRepair, HistoryStatistics};
 use crate::store::{
     BaseRecords, MemtableNumber, Overtaken, PageNumber, PageOutcome, ScrubNumber, Scrubbed, StoreNumber,
@@ -93,7 +94,7 @@ pub enum Input {
     PartTaken {
         from: raft::NodeId,
         snapshot: SnapshotNumber,
-        taken: PartTaken,
+        taken: PartOutcome,
     },
     /// A measurement of the disk of the data directory, taken periodically and after each flush.
     FreeSpace(Measurement),
@@ -104,6 +105,8 @@ pub enum Input {
     Shutdown,
     /// A reader has found damage in the current store; `cause` names the file. Its job needs no answer.
     StateDamaged { cause: String },
+    /// Like `StateDamaged`, for a read that has failed with `EIO`. That can pass.
+    StateUnreadable { cause: String },
     /// A more exact cause of that damage.
     DamageLocated { cause: String },
     /// Result of `Output::Recheck`: the last entry of the intact state (`None`: it is empty), or the damage.

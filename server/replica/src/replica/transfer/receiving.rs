@@ -2,7 +2,6 @@
 //! replaces state and log. After one that did not fit on the disk, the node waits (`shortage.rs`).
 
 use bytes::Bytes;
-use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{
@@ -13,7 +12,7 @@ use super::shortage::{Attempt, Waiting};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::members::Members;
 use crate::replica::shared::outbox::Outbox;
-use crate::replica::types::carried::{PartTaken, ReceivedState};
+use crate::replica::types::carried::{PartOutcome, ReceivedState};
 use crate::replica::{LogEvent, Output, SnapshotNumber};
 use crate::store::StoreNumber;
 use crate::store::snapshot::{Position, announced_bytes, positions_of};
@@ -169,7 +168,7 @@ impl Receiving {
         core: &mut Core,
         now: Time,
         (from, snapshot): (raft::NodeId, SnapshotNumber),
-        taken: PartTaken,
+        taken: PartOutcome,
         out: &mut Outbox,
     ) -> Option<NewState> {
         let Some(incoming) = self.current.as_mut().filter(|it| it.is(from, snapshot)) else {
@@ -179,16 +178,16 @@ impl Receiving {
         incoming.is_taking = false;
         let offer = incoming.offer;
         match taken {
-            PartTaken::Wanted(position) => {
+            PartOutcome::Wanted(position) => {
                 reply(core, (offer, snapshot), SnapshotProgress::Wanted, position, out);
             }
-            PartTaken::Broken(what) if Reason::NoRoom.is_stated_by(what) => {
+            PartOutcome::NoRoom => {
                 self.waiting = Some(Waiting::after(incoming.attempt, self.waiting, now));
                 self.current = None;
                 out.push(Output::AbandonSnapshot);
                 park(core, (offer, snapshot), out);
             }
-            PartTaken::Broken(what) => {
+            PartOutcome::Broken(what) => {
                 self.current = None;
                 out.log_event(LogEvent::SnapshotBroken { what });
                 reply(
@@ -199,7 +198,7 @@ impl Receiving {
                     out,
                 );
             }
-            PartTaken::Whole(received) => {
+            PartOutcome::Whole(received) => {
                 return self.received_whole(core, now, (offer, snapshot), *received, out);
             }
         }

@@ -49,6 +49,19 @@ pub enum PartTaken {
     Broken(&'static str),
 }
 
+/// Like the released [`PartTaken`], with the lack of space as a value.
+#[derive(Debug)]
+pub enum PartOutcome {
+    /// The part at this position is needed next.
+    Wanted(Bytes),
+    /// The snapshot is complete and durable, in files of its own.
+    Whole(Box<ReceivedState>),
+    /// The snapshot was discarded, because it does not fit on the disk.
+    NoRoom,
+    /// The snapshot was discarded, because it is invalid in this way.
+    Broken(&'static str),
+}
+
 /// Content of a completely received snapshot.
 #[derive(Debug)]
 pub struct ReceivedState {

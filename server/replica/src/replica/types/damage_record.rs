@@ -1,7 +1,6 @@
 //! What a data directory remembers about damage to its state.
 
 use crate::store::StoreNumber;
-use raftkv_protocol::internal::Reason;
 
 /// Maximum number of repairs within a day. More damage suggests a failing disk.
 pub(crate) const MOST_REPAIRS: usize = 3;
@@ -18,15 +17,20 @@ pub struct DamageRecord {
     pub began_us: [u64; MOST_REPAIRS],
     /// The latest damage.
     pub cause: String,
+    /// Whether that was `EIO`. An outage of network storage gives that too, so it says nothing about the disk. Unstable.
+    #[doc(hidden)]
+    pub is_read_error: bool,
+}
+
+/// What a reader of the state has met.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Finding {
+    Damage,
+    /// See [`DamageRecord::is_read_error`].
+    ReadError,
 }
 
 impl DamageRecord {
-    /// Returns whether the latest damage was `EIO`. An outage of network storage gives that too, so it says nothing
-    /// about the disk. The stored record has only the text.
-    pub(crate) fn is_read_error(&self) -> bool {
-        Reason::ReadError.is_stated_by(&self.cause)
-    }
-
     /// Chooses the number of the empty store that takes the place of one that cannot be opened. `current` is the
     /// number of that one, if it is known, and `highest` the highest one on the disk. Stores from the result on are
     /// leftovers of this repair.

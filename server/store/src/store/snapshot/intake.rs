@@ -108,6 +108,18 @@ impl<B: Base, D: Disk> Intake<B, D> {
     /// # Errors
     /// If the disk or an LSM store fails for another reason than a lack of space.
     pub fn take(&mut self, stores: &impl Stores<Base = B>, part: &Bytes) -> Result<Taken<B, D>, StoreError> {
+        Ok(self
+            .take_if_it_fits(stores, part)?
+            .unwrap_or(Taken::Broken(NO_ROOM)))
+    }
+
+    /// Like [`Intake::take`]; `None`: the snapshot does not fit on the disk. Unstable.
+    #[doc(hidden)]
+    pub fn take_if_it_fits(
+        &mut self,
+        stores: &impl Stores<Base = B>,
+        part: &Bytes,
+    ) -> Result<Option<Taken<B, D>>, StoreError> {
         loop {
             match self.try_take(stores, part) {
                 // The content of the failed file is unknown (R37), but nothing reads it again.
@@ -115,10 +127,10 @@ impl<B: Base, D: Disk> Intake<B, D> {
                     self.way = None;
                     stores.remove(self.store);
                     if std::mem::replace(&mut self.is_tight, true) {
-                        return Ok(Taken::Broken(NO_ROOM));
+                        return Ok(None);
                     }
                 }
-                taken => return taken,
+                taken => return taken.map(Some),
             }
         }
     }

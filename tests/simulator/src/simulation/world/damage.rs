@@ -77,6 +77,15 @@ impl Damage {
         }
     }
 
+    /// The report of a reader that has met the damage.
+    pub(super) fn report(&self) -> Input {
+        let cause = self.cause();
+        match self.outage_until {
+            Some(_) => Input::StateUnreadable { cause },
+            None => Input::StateDamaged { cause },
+        }
+    }
+
     /// The text with which a read fails.
     pub(super) fn cause(&self) -> String {
         self.outage_until.map_or(CAUSE, |_| READ_ERROR).to_owned()
@@ -196,8 +205,8 @@ impl World {
             values.retain(|_| is_of_values && machine.store_rng.bool());
             machine.damage.values = Some(Arc::new(Mutex::new(values)));
         }
-        let (local, cause) = (machine.clock.local(self.now), machine.damage.cause());
-        if process.node.handle(local, Input::StateDamaged { cause }) == Handled::Unrepairable {
+        let (local, report) = (machine.clock.local(self.now), machine.damage.report());
+        if process.node.handle(local, report) == Handled::Unrepairable {
             // The only voter stops, and an operator restores its files.
             machine.damage.store = None;
             self.kill(id.slot, Remains::PageCache, 0);

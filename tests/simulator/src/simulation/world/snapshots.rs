@@ -3,11 +3,11 @@
 
 use std::sync::{Arc, Mutex};
 
+use raftkv_core::internal::PartOutcome;
 use raftkv_core::internal::{Input, MendJob, Mended, Output};
 use raftkv_core::jobs::{self, Incident, Incoming, Outgoing, Part, ReceivedStores};
 use raftkv_core::life::SimulatedDirectory;
-use raftkv_core::replica::{PartTaken, WarningKind};
-use raftkv_core::store::snapshot::NO_ROOM;
+use raftkv_core::replica::WarningKind;
 use raftkv_core::store::{StoreError, StoreNumber};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{EntryId, Install};
@@ -206,12 +206,12 @@ impl World {
         let Input::PartTaken { taken, .. } = &input else {
             return self.handle(id, input);
         };
-        if matches!(taken, PartTaken::Broken(NO_ROOM)) {
+        if matches!(taken, PartOutcome::NoRoom) {
             process.snapshots.lacks_room = true;
             self.was_space_low = true;
             self.have_been_full.push(id.slot);
         }
-        if let PartTaken::Whole(state) = taken
+        if let PartOutcome::Whole(state) = taken
             && let Some(received) = process.snapshots.received.get(state.store)
         {
             self.observer.flushed(id.slot, &received.files.base);

@@ -184,9 +184,9 @@ impl World {
                     let origin_us = WORLD_BEGINS_US + self.now - local.0;
                     node.handle(local, Input::WallClock { origin_us });
                 }
-                let cause = machine.damage.cause();
+                let report = machine.damage.report();
                 assert!(
-                    !is_stand_in || node.handle(local, Input::StateDamaged { cause }) == Handled::Accepted,
+                    !is_stand_in || node.handle(local, report) == Handled::Accepted,
                     "its start has found another voter"
                 );
                 let has_log = log.is_some();

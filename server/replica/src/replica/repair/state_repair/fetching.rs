@@ -20,8 +20,9 @@ use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::transfer::backups::place_at;
 use crate::replica::transfer::shortage::{Attempt, Waiting};
-use crate::replica::{ForwardOutcome, Output, PartTaken, SnapshotNumber, Token};
-use crate::store::snapshot::announced_bytes;
+use crate::replica::types::carried::PartOutcome;
+use crate::replica::{ForwardOutcome, Output, SnapshotNumber, Token};
+use crate::store::snapshot::{NO_ROOM, announced_bytes};
 
 /// Time for an answer, in election time-outs. It doubles with each miss, because a backup begins with a flush.
 const PATIENCE: u32 = 10;
@@ -343,7 +344,7 @@ impl StateRepair {
         &mut self,
         core: &Core,
         now: Time,
-        taken: PartTaken,
+        taken: PartOutcome,
         out: &mut Outbox,
     ) {
         let fetching = &mut self.fetching;
@@ -352,17 +353,19 @@ impl StateRepair {
         };
         let Some(backup) = &transfer.backup else { return };
         match taken {
-            PartTaken::Wanted(position) => {
+            PartOutcome::Wanted(position) => {
                 transfer.request = BackupRequest::Continue(place_at(&backup.place, &position));
                 transfer.phase = Phase::Due(now);
             }
-            PartTaken::Broken(why) => {
-                let before = fetching.shortage.take();
-                let lacks_room = Reason::NoRoom.is_stated_by(why);
-                fetching.shortage = lacks_room.then(|| Waiting::after(backup.attempt, before, now));
+            PartOutcome::NoRoom => {
+                fetching.shortage = Some(Waiting::after(backup.attempt, fetching.shortage, now));
+                fetching.give_up(core, now, NO_ROOM, out);
+            }
+            PartOutcome::Broken(why) => {
+                fetching.shortage = None;
                 fetching.give_up(core, now, why, out);
             }
-            PartTaken::Whole(received) => {
+            PartOutcome::Whole(received) => {
                 self.stage = Stage::Received(Box::new(Fetched {
                     from: transfer.from,
                     last: backup.last,

@@ -12,7 +12,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 
 use crate::disk::Anchor;
-use crate::store::error::{StoreError, io_error};
+use crate::disk::Operation;
+use crate::store::error::{StoreError, fs_error, io_error};
 
 pub(super) struct Commits {
     directory: Anchor,
@@ -24,8 +25,11 @@ pub(super) struct Commits {
 impl Commits {
     pub(super) fn of(directory: &Path) -> Result<Commits, StoreError> {
         Ok(Commits {
-            directory: Anchor::open(directory)
-                .map_err(io_error("opening", &directory.display().to_string()))?,
+            directory: Anchor::open(directory).map_err(fs_error(
+                Operation::Inspect,
+                "opening",
+                &directory.display().to_string(),
+            ))?,
             is_taken: Mutex::default(),
             free: Condvar::default(),
             is_closed: AtomicBool::default(),

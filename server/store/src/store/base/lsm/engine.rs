@@ -16,6 +16,7 @@ use super::checksums;
 use super::commits::{Commits, Turn};
 use super::compacting::{Compactions, RESERVES_BESIDE_A_FLUSH, free_bytes};
 use super::config::{BaseConfig, Caches, engine_config};
+use super::failures::{Work, engine_error};
 use super::growing::GrowingTables;
 use super::list;
 use super::rereading::repeated;
@@ -27,9 +28,9 @@ use super::value_folder::RealFolder;
 use super::verifying;
 use super::version::Version;
 use super::view::{Held, LsmView};
-use crate::disk::is_full;
+use crate::disk::Operation;
 use crate::store::base::{Base, CompressedRows, Row};
-use crate::store::error::{StoreError, UNREADABLE, io_error, is_corrupt, is_disk_fault};
+use crate::store::error::{StoreError, fs_error, io_error};
 
 /// Directory with the engine's tables, below its main directory.
 pub(super) const TABLES: &str = "tables";
@@ -111,41 +112,6 @@ pub(super) fn carried(error: StoreError) -> lsm_tree::Error {
     io::Error::other(error).into()
 }
 
-/// Creates a store error from an engine error and the failed action.
-pub(super) fn engine_error(action: &'static str) -> impl FnOnce(lsm_tree::Error) -> StoreError {
-    move |error| match error {
-        lsm_tree::Error::Io(source) if source.get_ref().is_some_and(|inner| inner.is::<StoreError>()) => {
-            source.downcast().expect("the type was checked")
-        }
-        lsm_tree::Error::Io(source) if is_full(&source) => StoreError::BaseFull { action },
-        lsm_tree::Error::Io(source) if !is_unreadable(action, &source) => StoreError::Engine {
-            action,
-            what: source.to_string(),
-        },
-        other => StoreError::Engine {
-            action,
-            what: match other {
-                lsm_tree::Error::Io(source) => format!("{UNREADABLE} ({source})"),
-                other => format!("{UNREADABLE} ({other})"),
-            },
-        },
-    }
-}
-
-/// Returns whether a failed read has caused `error`. Opening and compacting also write, so a fault of the disk can
-/// be either.
-fn is_unreadable(action: &str, error: &io::Error) -> bool {
-    use io::ErrorKind::{InvalidData, NotFound, UnexpectedEof};
-    let is_invalid = matches!(error.kind(), InvalidData | NotFound | UnexpectedEof) || is_corrupt(error);
-    match action.split(' ').next() {
-        Some("reading" | "iterating") => is_invalid || is_disk_fault(error),
-        Some("opening") => is_invalid,
-        // Its inputs were just verified, so this was a short read of its result.
-        Some("compacting") => is_invalid && error.kind() != UnexpectedEof,
-        _ => false,
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -190,7 +156,7 @@ impl LsmBase {
                 .with_compaction_filter_factory(Some(compactions.clone()))
                 .open()
         };
-        let tree = repeated(open).map_err(engine_error("opening"))?;
+        let tree = repeated(open).map_err(engine_error(Work::Open, "opening"))?;
         next_number.set(
             tree.get_highest_persisted_seqno()
                 .map_or(0, |highest| highest + 1),
@@ -495,12 +461,15 @@ impl Shared {
             return Ok(());
         }
         let before = self.newest().tables().concat();
-        let mut growing =
-            GrowingTables::new(&self.directory).map_err(io_error("listing the tables in", TABLES))?;
+        let mut growing = GrowingTables::new(&self.directory).map_err(fs_error(
+            Operation::Inspect,
+            "listing the tables in",
+            TABLES,
+        ))?;
         let mut ingestion = self
             .tree
             .ingestion()
-            .map_err(engine_error("starting an ingestion"))?;
+            .map_err(engine_error(Work::Write, "starting an ingestion"))?;
         for row in rows {
             let row = row?;
             let bytes = row.key.len() + row.value.as_ref().map_or(0, Bytes::len);
@@ -508,16 +477,16 @@ impl Shared {
                 Some(value) => ingestion.write(row.key, value),
                 None => ingestion.write_tombstone(row.key),
             };
-            written.map_err(engine_error("writing rows"))?;
+            written.map_err(engine_error(Work::Write, "writing rows"))?;
             growing
                 .wrote(bytes)
-                .map_err(|error| engine_error("syncing rows")(error.into()))?;
+                .map_err(|error| engine_error(Work::Write, "syncing rows")(error.into()))?;
         }
         Turn::new(&self.commits).run(
             || {
                 ingestion
                     .finish()
-                    .map_err(engine_error("completing an ingestion"))
+                    .map_err(engine_error(Work::Write, "completing an ingestion"))
             },
             |error| self.judge(error),
         )?;
@@ -575,7 +544,7 @@ impl Shared {
         self.compaction_turn.run(
             || {
                 self.verify_inputs(strategy)?;
-                compact(&self.tree).map_err(engine_error("compacting"))
+                compact(&self.tree).map_err(engine_error(Work::Compact, "compacting"))
             },
             |error| self.judge(error),
         )?;
@@ -697,7 +666,7 @@ impl Shared {
         self.tree
             .get_version_history_lock()
             .maintenance(&self.directory, self.next_number.get())
-            .map_err(engine_error("removing old lists of tables"))
+            .map_err(engine_error(Work::Write, "removing old lists of tables"))
     }
 
     /// Makes an ingestion and compactions take turns, if the disk may have no space for both. A compaction that runs then frees
@@ -755,7 +724,11 @@ impl Shared {
         remove_files(&tables, |name| {
             name.parse().is_ok_and(|number| !named.contains(&number))
         })
-        .map_err(io_error("removing unfinished tables from", TABLES))?;
+        .map_err(fs_error(
+            Operation::Write,
+            "removing unfinished tables from",
+            TABLES,
+        ))?;
         self.leftovers.store(false, Ordering::Release);
         Ok(())
     }

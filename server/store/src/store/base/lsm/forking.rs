@@ -14,7 +14,8 @@ use super::list::{CURRENT, naming};
 use super::value_folder::VALUE_FILES;
 use super::version::Version;
 use super::view::Held;
-use crate::store::error::{StoreError, io_error};
+use crate::disk::Operation;
+use crate::store::error::{StoreError, fs_error, io_error};
 
 impl LsmBase {
     /// Creates an LSM store with the present rows of this one in `directory`, which must not exist and must be
@@ -47,7 +48,7 @@ impl LsmBase {
                 Ok(list) => return Ok((held, list)),
                 // The engine deletes a list once there is a newer one.
                 Err(_) if self.current()?.version() != held.version() => {}
-                Err(error) => return Err(io_error("reading", &name)(error)),
+                Err(error) => return Err(fs_error(Operation::Read, "reading", &name)(error)),
             }
         }
     }

@@ -20,7 +20,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::engine::TABLES;
 use super::value_folder;
-use crate::store::error::{StoreError, io_error};
+use crate::disk::Operation;
+use crate::store::error::{StoreError, fs_error};
 
 /// File that names the valid list.
 pub(super) const CURRENT: &str = "current";
@@ -45,7 +46,7 @@ impl Current {
     fn read(directory: &Path) -> Result<Option<Current>, StoreError> {
         let bytes = match fs::read(directory.join(CURRENT)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(io_error("reading", &path_of(directory, CURRENT)))?,
+            read => read.map_err(fs_error(Operation::Read, "reading", &path_of(directory, CURRENT)))?,
         };
         let current = Current::decode(&bytes);
         current
@@ -102,7 +103,11 @@ pub(super) fn check_list(directory: &Path) -> Result<u64, StoreError> {
             }
             Ok(_) => damaged(directory, &list, "its checksum differs from the one in `current`"),
             Err(error) if error.kind() == io::ErrorKind::NotFound => damaged(directory, &list, MISSING),
-            Err(error) => return Err(io_error("reading", &path_of(directory, &list))(error)),
+            Err(error) => {
+                return Err(fs_error(Operation::Read, "reading", &path_of(directory, &list))(
+                    error,
+                ));
+            }
         };
         // The engine deletes a list only after `current` names a newer one.
         if Current::read(directory)? == Some(current) {
@@ -167,7 +172,7 @@ fn take<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 
 /// The numbers in the names with this prefix, ascending.
 pub(super) fn numbers_in(directory: &Path, prefix: &str) -> Result<Vec<u64>, StoreError> {
-    let failed = |error| io_error("listing", &directory.display().to_string())(error);
+    let failed = |error| fs_error(Operation::Inspect, "listing", &directory.display().to_string())(error);
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(failed)?,
@@ -271,7 +276,7 @@ pub(super) fn levels_of(directory: &Path, version: u64) -> Result<Levels, StoreE
         file.read_exact_at(&mut tables, position)?;
         Ok(levels(&tables))
     };
-    let levels = read().map_err(io_error("reading", &path_of(directory, &list)))?;
+    let levels = read().map_err(fs_error(Operation::Read, "reading", &path_of(directory, &list)))?;
     levels.ok_or_else(|| damaged(directory, &list, "it has no list of tables"))
 }
 
@@ -311,7 +316,7 @@ pub(super) fn check_files(directory: &Path) -> Result<Vec<PathBuf>, StoreError> 
     check_list(directory)?;
     let (mut missing, mut leftovers) = (listed(directory)?, Vec::new());
     let tables = directory.join(TABLES);
-    let listing = |error| io_error("listing", &tables.display().to_string())(error);
+    let listing = |error| fs_error(Operation::Inspect, "listing", &tables.display().to_string())(error);
     let entries = match fs::read_dir(&tables) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         entries => Some(entries.map_err(listing)?),
@@ -326,7 +331,11 @@ pub(super) fn check_files(directory: &Path) -> Result<Vec<PathBuf>, StoreError> 
             leftovers.push(entry.path());
         } else if is_file && let Ok(number) = name.parse::<u64>() {
             let contents = || Contents::read(&File::open(entry.path())?);
-            if missing.remove(&number) && contents().map_err(io_error("reading", &path))?.is_none() {
+            if missing.remove(&number)
+                && contents()
+                    .map_err(fs_error(Operation::Read, "reading", &path))?
+                    .is_none()
+            {
                 return Err(damaged(&tables, &name, "it does not end like a table"));
             }
         } else if !(is_file && begins_with(&PASSED_OVER)) {

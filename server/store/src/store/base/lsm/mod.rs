@@ -68,6 +68,7 @@ mod commits;
 mod compacting;
 mod config;
 mod engine;
+mod failures;
 mod forking;
 mod growing;
 mod keys;

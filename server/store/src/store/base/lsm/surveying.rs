@@ -16,7 +16,8 @@ use super::value_folder::RealFolder;
 use super::verifying::verify_at_a_start;
 use super::version::Version;
 use super::view::{Held, LsmView};
-use crate::store::error::{StoreError, io_error};
+use crate::disk::Operation;
+use crate::store::error::{StoreError, fs_error};
 
 /// Content of the directory of an LSM store.
 pub(in crate::store) enum Found<T> {
@@ -69,7 +70,7 @@ impl LsmBase {
 /// Refuses an entry that the opening would delete, and that the engine has not made (R95). The opening deletes all that
 /// begins with `v` or `.tmp`, except for directories and the list of `version`. It follows no link.
 fn refuse_foreign_entries(directory: &Path, version: Option<u64>) -> Result<(), StoreError> {
-    let failed = |error| io_error("listing", &directory.display().to_string())(error);
+    let failed = |error| fs_error(Operation::Inspect, "listing", &directory.display().to_string())(error);
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(failed)?,

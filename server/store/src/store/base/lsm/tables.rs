@@ -24,7 +24,8 @@ use super::rereading::{Resuming, repeated};
 use super::rows::Bounds;
 use super::sparse::{SparseRows, SparseTable};
 use super::verifying::Unverified;
-use crate::store::error::{StoreError, UNREADABLE, io_error};
+use crate::disk::Operation;
+use crate::store::error::{StoreError, fs_error};
 
 /// Makes all rows visible: a version contains no rows newer than itself.
 const ALL: SeqNo = SeqNo::MAX;
@@ -167,12 +168,9 @@ pub(super) fn table_error(path: &Path, error: lsm_tree::Error) -> StoreError {
     let file = path.display().to_string();
     match error {
         lsm_tree::Error::Io(source) if !matches!(source.kind(), InvalidData | NotFound | UnexpectedEof) => {
-            io_error("reading", &file)(source)
+            fs_error(Operation::Read, "reading", &file)(source)
         }
-        invalid => StoreError::Engine {
-            action: "reading a table",
-            what: format!("{UNREADABLE} ({file}: {invalid})"),
-        },
+        invalid => StoreError::unreadable("reading a table", format!("{file}: {invalid}"), None),
     }
 }
 

@@ -460,7 +460,7 @@ fn an_ingest_too_large_for_its_file_changes_nothing() {
 fn a_quota_that_is_used_up_is_a_full_disk() {
     let error = |number: rustix::io::Errno| {
         let error = std::io::Error::from_raw_os_error(number.raw_os_error());
-        super::engine::engine_error("writing")(lsm_tree::Error::Io(error))
+        super::failures::engine_error(super::failures::Work::Write, "writing")(lsm_tree::Error::Io(error))
     };
     for full in [rustix::io::Errno::NOSPC, rustix::io::Errno::DQUOT] {
         assert!(matches!(error(full), StoreError::BaseFull { .. }), "{full}");

@@ -20,11 +20,12 @@ use bytes::{Buf, BufMut, Bytes};
 use raftkv_raft::simulation::planted;
 use serde::{Deserialize, Serialize};
 
-use super::engine::engine_error;
+use super::failures::{Work, engine_error};
 use super::growing::BYTES_A_SYNC;
 use super::value_folder::{Folder, VALUE_FILES};
+use crate::disk::Operation;
 use crate::store::compression::{Compressor, decompress};
-use crate::store::error::{StoreError, io_error};
+use crate::store::error::{StoreError, fs_error};
 
 /// Key space of the states of the files, by number (big-endian). Views do not show it.
 pub(in crate::store::base) const FILE_STATES: u8 = 255;
@@ -144,7 +145,11 @@ impl<F: Folder> ValueDirectory<F> {
             match self.folder.remove(number) {
                 // The last view of the file was dropped after the listing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                removed => removed.map_err(io_error("removing unused files from", VALUE_FILES))?,
+                removed => removed.map_err(fs_error(
+                    Operation::Write,
+                    "removing unused files from",
+                    VALUE_FILES,
+                ))?,
             }
         }
         Ok(())
@@ -204,7 +209,7 @@ impl<F: Folder> ValueFile<F> {
         match error.kind() {
             io::ErrorKind::NotFound => self.damaged(0, "it is missing"),
             io::ErrorKind::UnexpectedEof => self.damaged(offset, "it is truncated"),
-            _ => io_error("reading", &self.name())(error),
+            _ => fs_error(Operation::Read, "reading", &self.name())(error),
         }
     }
 
@@ -270,7 +275,7 @@ pub(super) struct ValueWriter<F: Folder> {
 }
 
 fn writing_failed(error: io::Error) -> StoreError {
-    engine_error("writing values")(error.into())
+    engine_error(Work::Write, "writing values")(error.into())
 }
 
 impl<F: Folder> ValueWriter<F> {

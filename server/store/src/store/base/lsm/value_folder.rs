@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use lsm_tree::{DescriptorTable, TreeId};
 
-use crate::store::error::{StoreError, io_error};
+use crate::disk::Operation;
+use crate::store::error::{StoreError, fs_error};
 
 /// Directory with the value files, below the engine's main directory. It is created with the first file.
 pub(super) const VALUE_FILES: &str = "values";
@@ -116,6 +117,6 @@ pub(super) fn numbers_in(directory: &Path) -> Result<Vec<u64>, StoreError> {
     };
     match list() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-        listed => listed.map_err(io_error("listing", VALUE_FILES)),
+        listed => listed.map_err(fs_error(Operation::Inspect, "listing", VALUE_FILES)),
     }
 }

@@ -9,7 +9,7 @@ use lsm_tree::table::filter::standard_bloom;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, Slice, Table};
 
 use super::ascending::Walk;
-use super::engine::engine_error;
+use super::failures::{Work, engine_error};
 use super::keys::visit_keys;
 use super::rows::merged;
 use super::tables::{self, ReadTable, Run};
@@ -169,7 +169,8 @@ impl Version for Held {
     }
 
     fn look_up(&self, walk: &mut Walk, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        walk.look_up(key).map_err(engine_error("reading old rows"))
+        walk.look_up(key)
+            .map_err(engine_error(Work::Read, "reading old rows"))
     }
 }
 
@@ -202,7 +203,10 @@ impl LsmView {
 
 impl BaseView for LsmView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let row = self.held.get(key).map_err(engine_error("reading a row"))?;
+        let row = self
+            .held
+            .get(key)
+            .map_err(engine_error(Work::Read, "reading a row"))?;
         let stored = row.filter(|row| !row.is_tombstone()).map(|row| row.value.into());
         self.held.value_of(key, stored)
     }
@@ -221,7 +225,7 @@ impl BaseView for LsmView {
 
     fn visit_keys(&self, from: &[u8], to: &[u8], visit: KeyVisitor<'_>) -> Result<(), StoreError> {
         let to = to.min(&[FILE_STATES]);
-        visit_keys(&self.held.runs, from, to, visit).map_err(engine_error("iterating over keys"))
+        visit_keys(&self.held.runs, from, to, visit).map_err(engine_error(Work::Read, "iterating over keys"))
     }
 
     fn damaged_values(&self, cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
@@ -288,7 +292,7 @@ impl HeldRows {
 }
 
 fn stored_row(item: EngineRow) -> Result<(Bytes, Option<Bytes>), StoreError> {
-    let item = item.map_err(engine_error("iterating over rows"))?;
+    let item = item.map_err(engine_error(Work::Read, "iterating over rows"))?;
     let value = (!item.is_tombstone()).then(|| item.value.into());
     Ok((item.key.user_key.into(), value))
 }

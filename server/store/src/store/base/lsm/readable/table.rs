@@ -18,10 +18,11 @@ use lsm_tree::table::filter::standard_bloom::{Builder, StandardBloomFilterReader
 use lsm_tree::table::{Block, BlockHandle, BlockOffset, DataBlock, IndexBlock};
 use raftkv_protocol::KeySpan;
 
+use crate::disk::Operation;
 use crate::store::base::VALUES;
 use crate::store::base::lsm::list::Contents;
 use crate::store::base::lsm::sparse::key_of;
-use crate::store::error::{StoreError, io_error};
+use crate::store::error::{StoreError, fs_error};
 
 /// Distance between the blocks at which a read can begin, in bytes.
 const STRIDE_BYTES: u64 = 256 << 10;
@@ -62,7 +63,11 @@ impl ReadableTable {
     pub(super) fn survey(path: &Path) -> Result<ReadableTable, StoreError> {
         let file = match File::open(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(ReadableTable::missing()),
-            opened => opened.map_err(io_error("opening", &path.display().to_string()))?,
+            opened => opened.map_err(fs_error(
+                Operation::Inspect,
+                "opening",
+                &path.display().to_string(),
+            ))?,
         };
         let contents = Contents::read(&file).ok().flatten();
         let place = |name: &[u8]| contents.as_ref()?.section(name);
@@ -176,7 +181,8 @@ impl ReadableTable {
     /// the same time.
     fn read(&self, offset: u64) -> Result<(DataBlock, u64), StoreError> {
         let name = || self.path.display().to_string();
-        let file = File::open(&self.path).map_err(|error| io_error("opening", &name())(error))?;
+        let file = File::open(&self.path)
+            .map_err(|error| fs_error(Operation::Inspect, "opening", &name())(error))?;
         let (block, end) = block_at(&file, offset).ok_or_else(|| StoreError::Damaged {
             file: name(),
             offset,

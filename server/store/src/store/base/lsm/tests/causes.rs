@@ -4,8 +4,9 @@ use std::io::{self, ErrorKind};
 
 use rustix::io::Errno;
 
-use super::super::engine::engine_error;
-use crate::store::error::{StoreError, io_error};
+use super::super::failures::{Work, engine_error};
+use crate::disk::{Disk, DiskFile, Operation, SimulatedDisk};
+use crate::store::error::{StoreError, fs_error, io_error};
 
 /// The reaction to an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,24 +45,34 @@ fn errors() -> [io::Error; 7] {
     [a, b, c, d, e, f, ErrorKind::UnexpectedEof.into()]
 }
 
+/// Wordings that must make no difference.
+const ACTIONS: [&str; 3] = ["reading", "syncing", "doing something to"];
+
 #[test]
 fn each_failure_of_a_file_has_its_verdict() {
-    for (action, expected) in [
-        ("reading", [Waits, Waits, Damage, Damage, Stops, Stops, Stops]),
-        ("opening", [Waits, Waits, Stops, Damage, Stops, Stops, Stops]),
-        ("listing", [Waits, Waits, Stops, Damage, Stops, Stops, Stops]),
-        ("measuring", [Waits, Waits, Stops, Damage, Stops, Stops, Stops]),
-        (
-            "listing the tables in",
-            [Waits, Waits, Stops, Stops, Stops, Stops, Stops],
-        ),
-        ("writing", [Waits, Waits, Stops, Stops, Stops, Stops, Stops]),
-        ("replacing", [Waits, Waits, Stops, Stops, Stops, Stops, Stops]),
-        ("syncing", [Full, Full, Stops, Stops, Stops, Stops, Stops]),
-    ] {
+    for action in ACTIONS {
+        for (operation, expected) in [
+            (
+                Operation::Read,
+                [Waits, Waits, Damage, Damage, Stops, Stops, Stops],
+            ),
+            (
+                Operation::Inspect,
+                [Waits, Waits, Stops, Damage, Stops, Stops, Stops],
+            ),
+            (
+                Operation::Write,
+                [Waits, Waits, Stops, Stops, Stops, Stops, Stops],
+            ),
+            (Operation::Sync, [Full, Full, Stops, Stops, Stops, Stops, Stops]),
+        ] {
+            let verdicts = errors().map(|error| verdict(fs_error(operation, action, "file")(error)));
+            assert_eq!(verdicts, expected, "{operation:?} as {action}");
+        }
+        let of_unknown = errors().map(|error| verdict(io_error(action, "file")(error)));
         assert_eq!(
-            errors().map(|error| verdict(io_error(action, "file")(error))),
-            expected,
+            of_unknown,
+            [Full, Full, Stops, Stops, Stops, Stops, Stops],
             "{action}"
         );
     }
@@ -69,41 +80,58 @@ fn each_failure_of_a_file_has_its_verdict() {
 
 #[test]
 fn each_failure_of_the_engine_has_its_verdict() {
-    for (action, expected) in [
-        (
-            "reading a row",
-            [Waits, Waits, Damage, Damage, Stops, Damage, Damage],
-        ),
-        (
-            "iterating over rows",
-            [Waits, Waits, Damage, Damage, Stops, Damage, Damage],
-        ),
-        ("opening", [Waits, Waits, Stops, Damage, Stops, Damage, Damage]),
-        ("compacting", [Waits, Waits, Stops, Damage, Stops, Damage, Stops]),
-        ("writing rows", [Waits, Waits, Stops, Stops, Stops, Stops, Stops]),
-        ("syncing rows", [Waits, Waits, Stops, Stops, Stops, Stops, Stops]),
-    ] {
-        let failed = |error: lsm_tree::Error| engine_error(action)(error);
-        assert_eq!(
-            errors().map(|error| verdict(failed(error.into()))),
-            expected,
-            "{action}"
-        );
-        assert_eq!(
-            verdict(failed(lsm_tree::Error::Unrecoverable)),
-            Damage,
-            "{action}"
-        );
+    for action in ACTIONS {
+        for (work, expected) in [
+            (Work::Read, [Waits, Waits, Damage, Damage, Stops, Damage, Damage]),
+            (Work::Open, [Waits, Waits, Stops, Damage, Stops, Damage, Damage]),
+            (Work::Compact, [Waits, Waits, Stops, Damage, Stops, Damage, Stops]),
+            (Work::Write, [Waits, Waits, Stops, Stops, Stops, Stops, Stops]),
+        ] {
+            let failed = |error: lsm_tree::Error| engine_error(work, action)(error);
+            assert_eq!(
+                errors().map(|error| verdict(failed(error.into()))),
+                expected,
+                "{work:?} as {action}"
+            );
+            assert_eq!(
+                verdict(failed(lsm_tree::Error::Unrecoverable)),
+                Damage,
+                "{work:?}"
+            );
+        }
     }
 }
 
 #[test]
 fn nothing_is_repeated_or_repaired_while_the_list_of_tables_is_unknown() {
-    let of_engine = errors().map(|error| engine_error("reading a row")(error.into()).while_changing_tables());
+    let expected = [Full, Full, Stops, Stops, Stops, Stops, Stops];
+    let of_engine =
+        errors().map(|error| engine_error(Work::Read, "reading")(error.into()).while_changing_tables());
+    assert_eq!(of_engine.map(verdict), expected);
+    let of_file =
+        errors().map(|error| fs_error(Operation::Write, "removing", "file")(error).after_the_commit());
+    assert_eq!(of_file.map(verdict), expected);
+}
+
+#[test]
+fn only_an_eio_of_a_reader_can_pass() {
+    let expected = [false, false, true, false, false, false, false];
     assert_eq!(
-        of_engine.map(verdict),
-        [Full, Full, Stops, Stops, Stops, Stops, Stops]
+        errors().map(|error| fs_error(Operation::Read, "reading", "file")(error).is_read_error()),
+        expected
     );
-    let of_file = errors().map(|error| io_error("removing", "file")(error).after_the_commit());
-    assert_eq!(of_file.map(verdict), [Stops; 7]);
+    assert_eq!(
+        errors().map(|error| engine_error(Work::Read, "reading")(error.into()).is_read_error()),
+        expected
+    );
+    assert!(!fs_error(Operation::Sync, "reading", "file")(Errno::IO.into()).is_read_error());
+}
+
+#[test]
+fn a_caller_cannot_pass_off_a_failed_sync_as_a_read() {
+    let disk = SimulatedDisk::new(1);
+    let file = disk.create("file").unwrap();
+    disk.fail_sync_after(0);
+    let failed = fs_error(Operation::Read, "reading", "file")(file.sync_data().unwrap_err());
+    assert_eq!(verdict(failed), Stops);
 }
