@@ -1,10 +1,12 @@
 //! The options of every command, and the clients that they describe.
 
+pub(crate) mod clusters;
 pub(crate) mod each;
 pub(crate) mod lease_times;
 pub(crate) mod password;
 
 use std::num::NonZeroUsize;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -38,6 +40,9 @@ pub(crate) struct Options {
     pub(crate) tls: TlsOptions,
     #[command(flatten)]
     pub(crate) login: LoginOptions,
+    /// The endpoints that remain after [`Options::restrict_to`].
+    #[arg(skip)]
+    restricted: OnceLock<Vec<String>>,
 }
 
 /// Consistency level, as it is spelt on the command line.
@@ -73,7 +78,14 @@ fn with_timeout(builder: ClientBuilder, timeout: Duration) -> ClientBuilder {
 impl Options {
     /// Returns the servers to connect to first.
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        endpoints(&self.endpoints)
+        endpoints(self.restricted.get().unwrap_or(&self.endpoints))
+    }
+
+    /// Makes the later clients use only these endpoints.
+    pub(crate) fn restrict_to(&self, endpoints: Vec<String>) {
+        self.restricted
+            .set(endpoints)
+            .expect("a command chooses its cluster once");
     }
 
     /// Returns a client for one command. Somebody waits for the result, so the client tries every endpoint

@@ -9,6 +9,7 @@ mod help;
 mod input;
 mod passwords;
 mod preview;
+mod several_clusters;
 mod signals;
 mod usage;
 

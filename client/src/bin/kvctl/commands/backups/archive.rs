@@ -30,6 +30,7 @@ mod clock;
 mod cluster;
 mod cut;
 mod doubts;
+mod endpoints;
 mod error;
 mod extract;
 mod files;
@@ -270,6 +271,7 @@ impl ArchiveArguments {
                     },
                 };
                 run::say(&format!("the archive is {place}"));
+                endpoints::choose(storage, options).await?;
                 let nodes = cluster::Nodes::new(options)?;
                 run::Archiver::run((storage, &nodes), settings, stop_requested()).await
             }

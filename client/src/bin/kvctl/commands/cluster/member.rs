@@ -106,6 +106,9 @@ impl MemberArguments {
     }
 
     async fn act(&self, options: &Options) -> Result<Outcome, Trouble> {
+        if !matches!(self.action, Action::List) {
+            options.require_one_cluster().await?;
+        }
         let client = options.client()?;
         let members = match &self.action {
             Action::Set(set) => Some(set.run(&client).await?),

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;
 use crate::connection::Options;
+use crate::connection::clusters::is_fenced;
 use crate::connection::each::{ask_each, ask_each_with};
 use crate::outcome::{Outcome, Trouble};
 use crate::output::limits::InForce;
@@ -130,7 +131,7 @@ impl Survey {
         }
         let names = names_by_address(&found);
         let mut nodes = once_per_node(found);
-        let cluster = main_cluster(&nodes);
+        let cluster = main_cluster(&nodes, &options.endpoints());
         if let Some((status, _)) = most_current(&nodes, cluster) {
             nodes.extend(displaced(&status.members, &names, &options.endpoints()));
         }
@@ -278,11 +279,6 @@ fn is_copy(status: &NodeStatus) -> bool {
     !status.ready && Reason::CopiedDirectory.is_stated_by(reason)
 }
 
-fn is_fenced(status: &NodeStatus) -> bool {
-    let reason = status.not_ready_because.as_deref();
-    reason.is_some_and(|reason| Reason::Fenced.is_stated_by(reason))
-}
-
 /// Returns the addresses of members that have neither answered nor been asked.
 fn unasked(found: &[Found], members: &BTreeMap<String, Member>, given: &[String]) -> Vec<String> {
     let answered: BTreeSet<String> = found
@@ -350,14 +346,17 @@ fn once_per_node(found: Vec<Found>) -> Vec<Found> {
     answered
 }
 
-/// Returns the cluster to which most of the answering nodes belong; on a tie, the one with more members.
+/// Returns the cluster to which most of the `given` endpoints belong; on a tie, the one with more answers, and then members.
 /// Nodes of another cluster are marked in the output: a member that was started with an empty data directory
 /// may have formed its own cluster.
-fn main_cluster(nodes: &[Found]) -> Option<ClusterId> {
-    let mut clusters: BTreeMap<ClusterId, (usize, usize)> = BTreeMap::new();
-    for status in nodes.iter().filter_map(|node| node.outcome.as_ref().ok()) {
-        if let Some(cluster) = status.cluster {
-            let (nodes, members) = clusters.entry(cluster).or_default();
+fn main_cluster(nodes: &[Found], given: &[String]) -> Option<ClusterId> {
+    let mut clusters: BTreeMap<ClusterId, (usize, usize, usize)> = BTreeMap::new();
+    for node in nodes {
+        if let Ok(status) = &node.outcome
+            && let Some(cluster) = status.cluster
+        {
+            let (endpoints, nodes, members) = clusters.entry(cluster).or_default();
+            *endpoints += usize::from(given.contains(&node.address));
             *nodes += 1;
             *members = status.members.len().max(*members);
         }
