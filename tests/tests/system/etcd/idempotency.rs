@@ -12,7 +12,9 @@ impl Etcd {
     /// A client that sends this key with each call.
     pub(super) fn with_key(&self, key: &str) -> Etcd {
         let mut etcd = self.clone();
-        etcd.0.metadata.insert("idempotency-key", key.parse().unwrap());
+        etcd.0
+            .metadata
+            .insert("idempotency-key", key.parse().expect("a valid key"));
         etcd
     }
 
@@ -35,37 +37,53 @@ fn read(range: RangeRequest) -> RequestOp {
 async fn write_all(etcd: &Etcd) -> (PutResponse, TxnResponse, DeleteRangeResponse, i64, i64) {
     let revision = |header: Option<ResponseHeader>| {
         Some(message!(ResponseHeader {
-            revision: header.unwrap().revision
+            revision: header.expect("a header").revision
         }))
     };
     let grant = message!(LeaseGrantRequest { ttl: 600 });
-    let lease: LeaseResponse = etcd.with_key("1").call("Lease/LeaseGrant", grant).await.unwrap();
+    let lease: LeaseResponse = etcd
+        .with_key("1")
+        .call("Lease/LeaseGrant", grant)
+        .await
+        .expect("a response");
     let leased = message!(PutRequest {
         key: "a",
         lease: lease.id,
         prev_kv: true
     });
-    let mut replaced: PutResponse = etcd.with_key("2").call("KV/Put", leased).await.unwrap();
+    let mut replaced: PutResponse = etcd
+        .with_key("2")
+        .call("KV/Put", leased)
+        .await
+        .expect("a response");
     let create = message!(TxnRequest {
         compare: [message!(Compare { key: "b" })],
         success: [put("b")]
     });
-    let mut created: TxnResponse = etcd.with_key("3").call("KV/Txn", create).await.unwrap();
+    let mut created: TxnResponse = etcd
+        .with_key("3")
+        .call("KV/Txn", create)
+        .await
+        .expect("a response");
     etcd.with_key("4").put("c", "").await;
     let delete = message!(DeleteRangeRequest {
         key: "c",
         prev_kv: true
     });
-    let mut deleted: DeleteRangeResponse = etcd.with_key("5").call("KV/DeleteRange", delete).await.unwrap();
+    let mut deleted: DeleteRangeResponse = etcd
+        .with_key("5")
+        .call("KV/DeleteRange", delete)
+        .await
+        .expect("a response");
     let revoker = etcd.with_key("6");
     let revoked: Done = revoker
         .call("Lease/LeaseRevoke", Lease { id: lease.id })
         .await
-        .unwrap();
+        .expect("a response");
     for header in [&mut replaced.header, &mut created.header, &mut deleted.header] {
         *header = revision(header.take());
     }
-    let revoked_at = revoked.header.unwrap().revision;
+    let revoked_at = revoked.header.expect("a header").revision;
     (replaced, created, deleted, lease.id, revoked_at)
 }
 
