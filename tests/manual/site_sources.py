@@ -12,6 +12,8 @@ ROOT = Path(__file__).resolve().parents[2]
 README = ROOT / "README.md"
 # A link into the repository: its text, path and anchor.
 LINK = re.compile(r"\[([^]]*)\]\((?!\w+://)([^)#]+)([^)]*)\)")
+# Code can look like a link, as a generic function of Go does.
+CODE_OR_LINK = re.compile(rf"(?ms:^```.*?^```)|{LINK.pattern}")
 
 
 def navigation() -> list[str]:
@@ -40,6 +42,8 @@ def copy(file: Path, output: Path, pages: dict[Path, str]) -> None:
 
     def follow(link: re.Match[str]) -> str:
         text, path, anchor = link.groups()
+        if path is None:
+            return link[0]
         if not (file.parent / path).exists():
             sys.exit(f"{file.relative_to(ROOT)} links to {path}, which does not exist")
         # A site has no listings of folders, so a link to a folder leads to its README, or becomes text.
@@ -52,7 +56,7 @@ def copy(file: Path, output: Path, pages: dict[Path, str]) -> None:
 
     page = file.read_text()
     pages[file.relative_to(ROOT)] = page.partition("\n")[0].removeprefix("# ")
-    destination.write_text(LINK.sub(follow, page))
+    destination.write_text(CODE_OR_LINK.sub(follow, page))
 
 
 def main(output: Path) -> None:
