@@ -152,6 +152,7 @@ impl Worker {
             }
             if let Some(oldest_kept) = self.trims.release(now, |kept| self.hub.oldest_needed(kept)) {
                 self.trimmer.trim(oldest_kept);
+                self.reader.forget_before(oldest_kept);
             }
             work = self.read()?;
             self.courier.flush();

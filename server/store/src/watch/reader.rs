@@ -97,6 +97,12 @@ impl<D: Disk, B: Base> Reader<D, B> {
         *self.recent() = Recent::default();
     }
 
+    /// Frees those from before this revision, up to which history is trimmed. Unstable.
+    #[doc(hidden)]
+    pub fn forget_before(&self, oldest_kept: Revision) {
+        self.recent().forget_before(oldest_kept);
+    }
+
     fn trimmed(&self) -> MutexGuard<'_, TrimmedChanges> {
         self.trimmed.lock().expect("a panic ends the thread that reads")
     }

@@ -1,6 +1,7 @@
 //! Events and records that stay in memory, because history bypasses the page cache.
 //!
-//! History never changes, so nothing here becomes outdated. Each of the three tables has a fixed limit.
+//! History never changes, so nothing here becomes outdated. Each of the three tables has a fixed limit, and what history
+//! has trimmed is forgotten.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -81,6 +82,19 @@ impl Recent {
         }
     }
 
+    /// Drops the events before `oldest_kept`, and the records that they have replaced. No watch can read them any more.
+    pub(super) fn forget_before(&mut self, oldest_kept: Revision) {
+        let trimmed = self
+            .runs
+            .extract_if(..oldest_kept, |_, run| run.through < oldest_kept);
+        self.run_bytes -= trimmed.map(|(_, run)| run.size_bytes).sum::<usize>();
+        self.arrivals
+            .retain(|from| *from >= oldest_kept || self.runs.contains_key(from));
+        let kept = self.replaced.split_off(&(oldest_kept, Bytes::new()));
+        let trimmed = std::mem::replace(&mut self.replaced, kept);
+        self.replaced_bytes -= trimmed.values().map(Replaced::size_bytes).sum::<u64>();
+    }
+
     /// The events of a window as far as they are here; `None`: not even the first one is.
     pub(super) fn window(&self, window: Window) -> Option<WindowRead> {
         let (mut events, mut bytes, mut next) = (Vec::new(), 0, window.from);
@@ -157,5 +171,33 @@ impl Recent {
         self.lineage_bytes += key.len() + LINEAGE_OVERHEAD_BYTES;
         let before = (resolved.create_revision, resolved.version - writes);
         self.lineages.insert(change(key, first), before);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_history_has_trimmed_is_forgotten() {
+        let mut recent = Recent::default();
+        for (from, through) in [(1, 2), (3, 5), (6, 6)] {
+            recent.keep_events((Revision(from), Revision(through)), &[]);
+        }
+        let replaced = |revision| Replaced {
+            revision: Revision(revision),
+            key: Bytes::from_static(b"key"),
+            record: None,
+        };
+        recent.keep_replaced((1..=6).map(replaced).collect());
+        recent.forget_before(Revision(4));
+        assert_eq!(recent.arrivals, [Revision(3), Revision(6)]);
+        let is_known = |revision: &u64| recent.previous(&change(b"key", Revision(*revision))).is_some();
+        assert_eq!(Vec::from_iter((1..=6).filter(is_known)), [4, 5, 6]);
+        recent.forget_before(Revision(7));
+        assert_eq!(
+            (recent.runs.len(), recent.run_bytes, recent.replaced_bytes),
+            (0, 0, 0)
+        );
     }
 }
