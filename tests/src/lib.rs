@@ -1,6 +1,7 @@
 //! Does the whole product work, across its crates?
 //!
 //! ```text
+//! ageing/           a year in the life of a node
 //! ledger/           expected records of all keys
 //! every_interface/  the same operations over all interfaces
 //! hanging_syncs.rs  a disk that hangs
@@ -13,6 +14,7 @@
 //!
 //! The crate `raftkv-harness` runs the real server processes, and `raftkv-linearizability` checks their histories.
 
+pub mod ageing;
 pub mod every_interface;
 pub mod hanging_syncs;
 pub mod ledger;

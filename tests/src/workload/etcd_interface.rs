@@ -18,11 +18,11 @@ use crate::linearizability::{Action, Outcome};
 
 /// As both key and range end, it selects all keys.
 pub(super) const ALL: Bytes = Bytes::from_static(b"\0");
-pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
-pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
-const PUT: &str = "/etcdserverpb.KV/Put";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
 const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
-const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// The etcd API of one node, over gRPC and without retries.
 #[derive(Debug)]
@@ -73,14 +73,14 @@ impl Interface for EtcdInterface {
 
 /// HTTP port of 127.0.0.1, and the token for its calls.
 #[derive(Clone, Debug)]
-pub(super) struct Port {
-    pub(super) number: u16,
-    pub(super) token: Option<String>,
+pub(crate) struct Port {
+    pub(crate) number: u16,
+    pub(crate) token: Option<String>,
 }
 
 impl Port {
     /// Returns the ports of all nodes.
-    pub(super) fn all(cluster: &Cluster) -> Vec<Port> {
+    pub(crate) fn all(cluster: &Cluster) -> Vec<Port> {
         let of = |node: &Node| Port {
             number: node.http_port(),
             token: cluster.token().map(str::to_owned),
@@ -88,7 +88,7 @@ impl Port {
         cluster.nodes().iter().map(of).collect()
     }
 
-    pub(super) async fn connect(&self) -> Result<Channel, Status> {
+    pub(crate) async fn connect(&self) -> Result<Channel, Status> {
         let unavailable = |error: std::io::Error| Status::new(Code::Unavailable, error.to_string());
         let stream = TcpStream::connect(("127.0.0.1", self.number))
             .await
@@ -104,7 +104,7 @@ impl Port {
     }
 }
 
-pub(super) async fn within<T>(
+pub(crate) async fn within<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
@@ -125,7 +125,7 @@ pub(super) fn ended(status: &Status) -> Ended {
     }
 }
 
-pub(super) fn revision_in(header: Option<&ResponseHeader>) -> i64 {
+pub(crate) fn revision_in(header: Option<&ResponseHeader>) -> i64 {
     header.expect("a response has a header").revision
 }
 

@@ -18,7 +18,7 @@
 
 mod anonymous;
 mod etcd_cache;
-mod etcd_interface;
+pub(crate) mod etcd_interface;
 mod etcd_watchers;
 mod interface;
 mod mix;

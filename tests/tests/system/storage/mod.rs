@@ -3,6 +3,7 @@
 //!
 //! `KILL_ROUNDS` sets the number of rounds per test (default 3; the long test uses 30).
 
+mod ageing;
 mod damaged_history;
 mod disk;
 mod flips;
