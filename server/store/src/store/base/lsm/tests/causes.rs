@@ -20,7 +20,7 @@ enum Verdict {
 }
 use Verdict::{Damage, Full, Stops, Waits};
 
-fn verdict(error: StoreError) -> Verdict {
+fn verdict(error: &StoreError) -> Verdict {
     match (error.is_full(), error.only_lacks_space(), error.is_damage()) {
         (false, false, false) => Stops,
         (true, false, false) => Full,
@@ -66,10 +66,10 @@ fn each_failure_of_a_file_has_its_verdict() {
             ),
             (Operation::Sync, [Full, Full, Stops, Stops, Stops, Stops, Stops]),
         ] {
-            let verdicts = errors().map(|error| verdict(fs_error(operation, action, "file")(error)));
+            let verdicts = errors().map(|error| verdict(&fs_error(operation, action, "file")(error)));
             assert_eq!(verdicts, expected, "{operation:?} as {action}");
         }
-        let of_unknown = errors().map(|error| verdict(io_error(action, "file")(error)));
+        let of_unknown = errors().map(|error| verdict(&io_error(action, "file")(error)));
         assert_eq!(
             of_unknown,
             [Full, Full, Stops, Stops, Stops, Stops, Stops],
@@ -89,12 +89,12 @@ fn each_failure_of_the_engine_has_its_verdict() {
         ] {
             let failed = |error: lsm_tree::Error| engine_error(work, action)(error);
             assert_eq!(
-                errors().map(|error| verdict(failed(error.into()))),
+                errors().map(|error| verdict(&failed(error.into()))),
                 expected,
                 "{work:?} as {action}"
             );
             assert_eq!(
-                verdict(failed(lsm_tree::Error::Unrecoverable)),
+                verdict(&failed(lsm_tree::Error::Unrecoverable)),
                 Damage,
                 "{work:?}"
             );
@@ -107,10 +107,10 @@ fn nothing_is_repeated_or_repaired_while_the_list_of_tables_is_unknown() {
     let expected = [Full, Full, Stops, Stops, Stops, Stops, Stops];
     let of_engine =
         errors().map(|error| engine_error(Work::Read, "reading")(error.into()).while_changing_tables());
-    assert_eq!(of_engine.map(verdict), expected);
+    assert_eq!(of_engine.each_ref().map(verdict), expected);
     let of_file =
         errors().map(|error| fs_error(Operation::Write, "removing", "file")(error).after_the_commit());
-    assert_eq!(of_file.map(verdict), expected);
+    assert_eq!(of_file.each_ref().map(verdict), expected);
 }
 
 #[test]
@@ -133,5 +133,5 @@ fn a_caller_cannot_pass_off_a_failed_sync_as_a_read() {
     let file = disk.create("file").unwrap();
     disk.fail_sync_after(0);
     let failed = fs_error(Operation::Read, "reading", "file")(file.sync_data().unwrap_err());
-    assert_eq!(verdict(failed), Stops);
+    assert_eq!(verdict(&failed), Stops);
 }
