@@ -99,6 +99,25 @@ func TestAWriteIsFencedOffAfterTheLossOfItsLock(t *testing.T) {
 	equal(t, string(must(client.Get(ctx, "report")).Kvs[0].Value), "in time")
 }
 
+func TestACancelledWriteReleasesItsLock(t *testing.T) {
+	client := must(Connect(t.Context(), endpoints...))
+	defer client.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	err := WriteUnderLock(ctx, client, "cancelled", "report", func() string { cancel(); return "" })
+	equal(t, errors.Is(err, context.Canceled), true)
+	equal(t, must(client.Get(t.Context(), "cancelled/", clientv3.WithPrefix())).Count, 0)
+}
+
+func TestAnUndoTakesAndReportsKeysThatAreNotUTF8(t *testing.T) {
+	ctx, client := t.Context(), must(Connect(t.Context(), endpoints...))
+	defer client.Close()
+	put := must(client.Put(ctx, "bytes/\xff/a", "")).Header.Revision
+	must(client.Put(ctx, "bytes/\xff/b", ""))
+	equal(t, must(Undo("http://"+endpoints[0], "bytes/", put, put+1)), map[string]string{"bytes/\xff/b": "delete"})
+	equal(t, must(Undo("http://"+endpoints[0], "bytes/\xff", put-1, put)), map[string]string{"bytes/\xff/a": "delete"})
+}
+
 func TestAWatchSurvivesACompaction(t *testing.T) {
 	ctx, client := t.Context(), must(Connect(t.Context(), endpoints...))
 	defer client.Close()

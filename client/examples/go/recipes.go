@@ -31,7 +31,12 @@ var ErrLockLost = errors.New("the lock is lost")
 
 // WriteUnderLock stores the result of some work, unless the lock was lost during that work.
 func WriteUnderLock(ctx context.Context, client *clientv3.Client, lock, key string, work func() string) error {
-	session, err := concurrency.NewSession(client, concurrency.WithTTL(10), concurrency.WithContext(ctx))
+	granted, err := client.Grant(ctx, 10)
+	if err != nil {
+		return err
+	}
+	// The session does not get ctx, because it could not release the lock after a cancellation.
+	session, err := concurrency.NewSession(client, concurrency.WithLease(granted.ID), concurrency.WithTTL(10))
 	if err != nil {
 		return err
 	}
@@ -82,18 +87,21 @@ func Follow(ctx context.Context, client *clientv3.Client, prefix string, show fu
 // Undo takes back the changes below a prefix after the revision to, up to the revision until.
 // It returns the action for each key. If it fails, it is safe to call it again.
 func Undo(node, prefix string, to, until int64) (map[string]string, error) {
-	request := map[string]any{"prefix": prefix, "to_revision": to, "until_revision": until, "apply": true}
+	request := map[string]any{"prefix_base64": []byte(prefix), "to_revision": to, "until_revision": until, "apply": true}
 	actions := map[string]string{}
 	for {
 		var page struct {
-			Keys   []struct{ Key, Action string }
+			Keys []struct {
+				Key, Action string
+				Bytes       []byte `json:"key_base64"` // A key that is not UTF-8 comes in this field instead.
+			}
 			Cursor *string
 		}
 		if err := post(node+"/v1/undo", request, &page); err != nil {
 			return actions, err
 		}
 		for _, undone := range page.Keys {
-			actions[undone.Key] = undone.Action
+			actions[undone.Key+string(undone.Bytes)] = undone.Action
 		}
 		if page.Cursor == nil {
 			return actions, nil
