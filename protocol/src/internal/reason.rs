@@ -33,7 +33,8 @@ pub enum Reason {
     TokenFromFile,
     /// The stored cause of a damage is `EIO`.
     ReadError,
-    /// An earlier attempt of the write was applied, but the store has not kept its result. No retry changes that.
+    /// An earlier attempt of the request has run, but the store has not kept its result. No retry changes that.
+    /// The request need not have written anything: it can be a transaction whose conditions did not hold.
     ResultNotKept,
 }
 
@@ -134,8 +135,10 @@ impl Reason {
     #[must_use]
     pub fn result_not_kept(revision: Revision) -> Failure {
         let end = Reason::ResultNotKept.text();
-        let message =
-            format!("the request was applied, with the store at revision {revision} afterwards; {end}");
+        let message = format!(
+            "the request has run once, with the store at revision {revision} afterwards; read the keys to learn what \
+             it did and, for a transaction, which branch ran; {end}"
+        );
         Failure::new(ErrorCode::OutcomeUnknown, message)
     }
 

@@ -48,13 +48,7 @@ pub(super) fn of_read(failure: Failure) -> Status {
             TOO_MANY_REQUESTS.code,
             format!("{TOO_MANY_REQUESTS}: {}", failure.message),
         ),
-        _ if reason == Some(Reason::ResultNotKept) => own(
-            Code::Unknown,
-            &format!(
-                "the write was applied, but its response is lost: {}",
-                failure.message
-            ),
-        ),
+        _ if reason == Some(Reason::ResultNotKept) => own(Code::Unknown, &failure.message),
         // Clients repeat reads only after `Unavailable`.
         ErrorCode::Overloaded | ErrorCode::OutcomeUnknown | ErrorCode::WatchTooSlow => TIMED_OUT,
         ErrorCode::TooLarge => too_large(&failure.message),

@@ -92,10 +92,27 @@ impl<'r> Responses<'r> {
         let has_key = self.session.key.is_some();
         response.map_err(|status| match has_key || self.before < self.after {
             true if has_key && status.code == Code::Unavailable => errors::TIMED_OUT,
-            true => applied(self.after, &status),
+            true => self.lost(txn, result.branch, &status),
             false if status == errors::COMPACTED => errors::TIMED_OUT,
             false => status,
         })
+    }
+
+    /// Reports a failure after the transaction has run. Most other codes would promise that it has not.
+    fn lost(&self, txn: &TxnRequest, branch: Branch, status: &Status) -> Status {
+        let revision = self.after;
+        let effect = match (self.session.key.is_some(), self.before < revision) {
+            (false, _) => format!("the write was applied at revision {revision}"),
+            (true, true) => format!("the request has run once and changed keys at revision {revision}"),
+            (true, false) => "the request has run once and changed nothing".to_owned(),
+        };
+        let branch = match (txn.compare.is_empty(), branch == Branch::Then) {
+            (true, _) => "",
+            (false, true) => "; the success branch ran",
+            (false, false) => "; the failure branch ran",
+        };
+        let message = format!("{effect}, but its response is lost: {status}{branch}");
+        errors::own(Code::Unknown, &message)
     }
 
     async fn of_txn(
@@ -244,10 +261,4 @@ fn changes(results: &[OpResult]) -> bool {
         OpResult::Got { .. } => false,
         OpResult::Txn { results, .. } => changes(results),
     })
-}
-
-/// Reports a failure after the write. Most other codes would promise that nothing was changed.
-fn applied(revision: Revision, status: &Status) -> Status {
-    let message = format!("the write was applied at revision {revision}, but its response is lost: {status}");
-    errors::own(Code::Unknown, &message)
 }

@@ -130,7 +130,7 @@ fn the_gateway_takes_a_key_and_its_time_in_both_spellings() {
 }
 
 #[test]
-fn a_repeated_write_whose_response_is_lost_gets_a_final_error_which_says_that_it_was_applied() {
+fn a_repeated_write_whose_response_is_lost_gets_a_final_error_which_says_only_what_is_known() {
     let cluster = start_nodes(1);
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
@@ -140,26 +140,42 @@ fn a_repeated_write_whose_response_is_lost_gets_a_final_error_which_says_that_it
             key: "a",
             revision: old
         });
-        // The first response is too large to store. The second one needs history, which is compacted below.
-        let writes = [("large", filled()), ("past", past)].map(|(key, range)| {
+        // Two responses are too large to store. The other two need history, which is compacted below.
+        // The key `a` exists, so a transaction that expects it to be absent writes nothing.
+        let unknown = ["which branch ran", "its result was too large to keep"];
+        let writes = [
+            ("absent", filled(), unknown),
+            ("a", filled(), unknown),
+            ("absent", past.clone(), ["changed keys", "the success branch ran"]),
+            ("a", past, ["changed nothing", "the failure branch ran"]),
+        ];
+        let writes = writes.map(|(absent, range, texts)| {
+            let keyed = etcd.with_key(&format!("{absent}-{}", range.revision));
             let txn = message!(TxnRequest {
-                success: [put("b"), read(range)]
+                compare: [message!(Compare { key: absent })],
+                success: [put("b"), read(range.clone())],
+                failure: [read(range)]
             });
-            (etcd.with_key(key), txn)
+            (keyed, txn, texts)
         });
-        for (keyed, txn) in &writes {
+        for (keyed, txn, _) in &writes {
             keyed.call::<TxnResponse>("KV/Txn", txn.clone()).await.unwrap();
         }
         let last = etcd.put("a", "new").await;
         let compaction = message!(CompactionRequest { revision: last });
         etcd.call::<Done>("KV/Compact", compaction).await.unwrap();
-        for (keyed, txn) in writes {
+        for (keyed, txn, [middle, end]) in writes {
             let status = keyed.call::<TxnResponse>("KV/Txn", txn).await.unwrap_err();
             assert_eq!(status.code, Code::Unknown, "{status}");
             assert!(
-                status.message.starts_with("raftkv: the write was applied"),
+                status.message.starts_with("raftkv: the request has run once"),
                 "{status}"
             );
+            assert!(
+                status.message.contains(middle) && status.message.ends_with(end),
+                "{status}"
+            );
+            assert!(!status.message.contains("applied"), "{status}");
         }
         assert_eq!(etcd.put("z", "").await, last + 1, "nothing was written again");
     });

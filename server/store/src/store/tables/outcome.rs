@@ -43,7 +43,7 @@ pub(super) enum Kept {
     Refusal(ErrorCode, Box<str>),
     /// Any other result, encoded.
     Encoded(Box<[u8]>),
-    /// The command was applied, but its result was too large to store. Contains the store's revision at that
+    /// The command has run, but its result was too large to store. Contains the store's revision at that
     /// time.
     TooLarge(Revision),
 }
