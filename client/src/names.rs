@@ -21,6 +21,9 @@ use crate::url::host_and_port;
 /// Time limit for a new answer if an older one is known.
 const FRESH_TIMEOUT: Duration = Duration::from_millis(100);
 
+/// Limit on the names whose lookups have ended. Beyond it, the least recently used one is forgotten.
+const MAX_NAMES: usize = 1024;
+
 type Names = BTreeMap<String, Name>;
 
 static NAMES: LazyLock<watch::Sender<Names>> = LazyLock::new(watch::Sender::default);
@@ -31,6 +34,7 @@ struct Name {
     last_good: Vec<SocketAddr>,
     last_failure: Option<(io::ErrorKind, String)>,
     is_asked: bool,
+    last_use: Option<std::time::Instant>,
 }
 
 /// What an endpoint names.
@@ -70,9 +74,9 @@ pub(crate) async fn resolve(address: &Address) -> io::Result<Addresses> {
     } else {
         RESOLUTION_TIMEOUT
     };
-    let _late = timeout(patience, until(|names| !names[&host].is_asked)).await;
+    let _late = timeout(patience, until(|names| !is_asked(names, &host))).await;
     let names = NAMES.borrow();
-    let name = &names[&host];
+    let name = names.get(&host).ok_or_else(late)?;
     let mut found = name.last_good.clone();
     found.iter_mut().for_each(|socket| socket.set_port(port));
     Addresses::new(found).ok_or_else(|| match &name.last_failure {
@@ -87,6 +91,10 @@ fn has_addresses(names: &Names, host: &str) -> bool {
     names.get(host).is_some_and(|name| !name.last_good.is_empty())
 }
 
+fn is_asked(names: &Names, host: &str) -> bool {
+    names.get(host).is_some_and(|name| name.is_asked)
+}
+
 async fn until(holds: impl FnMut(&Names) -> bool) {
     // The sender is static, so it never ends.
     drop(NAMES.subscribe().wait_for(holds).await);
@@ -96,7 +104,7 @@ async fn until(holds: impl FnMut(&Names) -> bool) {
 fn ask(host: &str) {
     let mut was_asked = false;
     NAMES.send_if_modified(|names| {
-        was_asked = std::mem::replace(&mut names.entry(host.to_owned()).or_default().is_asked, true);
+        was_asked = std::mem::replace(&mut used(names, host).is_asked, true);
         false
     });
     if was_asked {
@@ -109,9 +117,24 @@ fn ask(host: &str) {
     }
 }
 
+/// Returns the entry of a name, for which it makes room. A running lookup keeps its entry, because calls wait for it.
+fn used<'n>(names: &'n mut Names, host: &str) -> &'n mut Name {
+    while names.len() >= MAX_NAMES && !names.contains_key(host) {
+        let idle = names.iter().filter(|(_, name)| !name.is_asked);
+        let Some((oldest, _)) = idle.min_by_key(|(_, name)| name.last_use) else {
+            break;
+        };
+        let oldest = oldest.clone();
+        names.remove(&oldest);
+    }
+    let name = names.entry(host.to_owned()).or_default();
+    name.last_use = Some(std::time::Instant::now());
+    name
+}
+
 fn note(host: &str, answer: io::Result<Vec<SocketAddr>>) {
     NAMES.send_modify(|names| {
-        let name = names.entry(host.to_owned()).or_default();
+        let name = used(names, host);
         name.is_asked = false;
         match answer {
             Ok(found) if !found.is_empty() => name.last_good = found,
@@ -171,6 +194,38 @@ impl FirstLookup {
 
     fn is_settled(&self, names: &Names) -> bool {
         self.hosts.iter().any(|host| has_addresses(names, host))
-            || self.hosts.iter().all(|host| !names[host].is_asked)
+            || self.hosts.iter().all(|host| !is_asked(names, host))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{MAX_NAMES, Names, used};
+
+    #[test]
+    fn a_new_name_evicts_the_least_recently_used_one_whose_lookup_has_ended() {
+        let mut names = Names::new();
+        used(&mut names, "running").is_asked = true;
+        used(&mut names, "popular").last_good = vec![([127, 0, 0, 1], 0).into()];
+        used(&mut names, "gone");
+        for number in 0..MAX_NAMES + 10 {
+            used(&mut names, &format!("host-{number}"));
+            used(&mut names, "popular");
+        }
+        assert_eq!(names.len(), MAX_NAMES);
+        assert!(names["running"].is_asked && !names["popular"].last_good.is_empty());
+        assert!(!names.contains_key("gone"));
+    }
+
+    #[test]
+    fn running_lookups_do_not_keep_a_new_name_out() {
+        let mut names = Names::new();
+        for number in 0..MAX_NAMES + 10 {
+            used(&mut names, &format!("host-{number}")).is_asked = true;
+        }
+        assert_eq!(names.len(), MAX_NAMES + 10);
+        names.values_mut().for_each(|name| name.is_asked = false);
+        used(&mut names, "new");
+        assert_eq!(names.len(), MAX_NAMES);
     }
 }

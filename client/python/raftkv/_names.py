@@ -4,6 +4,7 @@ A resolver needs seconds when its first name server is down, and fails while all
 own and outlives the attempt that began it. If its answer is late or missing, the last good one is used.
 """
 
+import functools
 import os
 import socket
 import threading
@@ -87,8 +88,7 @@ class Name:
         return [(family, address) for family, _, _, _, address in found]
 
 
-_names: dict[str, Name] = {}
-
-
+@functools.lru_cache(maxsize=1024)
 def name_of(host: str) -> Name:
-    return _names.get(host) or _names.setdefault(host, Name(host))
+    """New clients share the most recently used names. A client keeps its own names even after their eviction."""
+    return Name(host)

@@ -16,6 +16,9 @@ interface Lookup {
   endedOrLate: Promise<unknown>;
 }
 
+const MAX_NAMES = 1024;
+
+/** The most recently used names, oldest first. A client keeps its own names even after their eviction. */
 const names = new Map<string, Name>();
 
 export class Name {
@@ -32,8 +35,12 @@ export class Name {
   static of(url: string): Name | undefined {
     const { hostname } = new URL(url);
     if (hostname.startsWith('[') || isIP(hostname)) return undefined;
-    if (!names.has(hostname)) names.set(hostname, new Name(hostname));
-    return names.get(hostname);
+    const name = names.get(hostname) ?? new Name(hostname);
+    names.delete(hostname);
+    names.set(hostname, name);
+    const [oldest] = names.keys();
+    if (oldest !== undefined && names.size > MAX_NAMES) names.delete(oldest);
+    return name;
   }
 
   /** Whether a new connection has to wait for the resolver. */

@@ -5,8 +5,11 @@ from contextlib import suppress
 
 from cluster import BINARIES, NAME, kvctl, start, until
 from machine import NameServers
-from remote import Driver, Failed, fails
+from remote import APPLICATION, Driver, Failed, fails
 from trial import Scenario, Trial
+
+from .node import output_of
+from .python_programs import ONCE, prints
 
 # With the first name server down, the resolver asks the second one after this time.
 FALLBACK_SECONDS = 5
@@ -81,3 +84,28 @@ async def kvctl_outlasts_a_slow_lookup_unless_it_has_a_timeout(t: Trial) -> None
     hurried = await start(*command, variables=NameServers(3600).variables, stderr=asyncio.subprocess.PIPE)
     errors = (await hurried.communicate())[1].decode()
     assert hurried.returncode == 3 and "lookup of the host name" in errors, errors
+
+
+@Scenario(ONCE)
+async def python_forgets_the_least_recently_used_host_name(t: Trial) -> None:
+    source = """
+from raftkv._names import name_of
+gone, popular = name_of("gone.invalid"), name_of("popular.invalid")
+for number in range(2000):
+    assert name_of(f"host{number}.invalid") is name_of(f"host{number}.invalid")
+    assert name_of("popular.invalid") is popular
+print(name_of("gone.invalid") is gone)"""
+    await prints(t, source, "False")
+
+
+@Scenario(("typescript",))
+async def typescript_forgets_the_least_recently_used_host_name(t: Trial) -> None:
+    source = """
+const assert = require('node:assert'), { Name } = require('./node_modules/raftkv/dist/names.js');
+const nameOf = host => Name.of(`http://${host}.invalid`);
+const [gone, popular] = [nameOf('gone'), nameOf('popular')];
+for (let number = 0; number < 2000; number++) {
+  assert(nameOf(`host${number}`) === nameOf(`host${number}`) && nameOf('popular') === popular);
+}
+console.log(nameOf('gone') === gone);"""
+    assert await output_of("node", "--eval", source, cwd=APPLICATION) == "false\n"
