@@ -6,8 +6,21 @@ import functools
 import inspect
 import threading
 from collections.abc import AsyncGenerator, Callable, Coroutine, Generator
-from contextlib import AbstractAsyncContextManager, AbstractContextManager, aclosing, closing
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    AsyncContextDecorator,
+    ContextDecorator,
+    aclosing,
+    asynccontextmanager,
+    closing,
+    contextmanager,
+    nullcontext,
+    suppress,
+)
 from typing import Any
+
+from ._errors import log
 
 Function = Callable[..., Any]
 NewBlock = Callable[[], AbstractContextManager[object]]
@@ -20,6 +33,107 @@ def in_async_block(function: Function, new_block: NewAsyncBlock) -> Function:
     async def coroutine(*args: Any, **kwargs: Any) -> Any:
         async with new_block():
             return await function(*args, **kwargs)
+
+    def hidden(*args: Any, **kwargs: Any) -> Any:
+        call = functools.partial(function, *args, **kwargs)
+        return _covered_async(call(), call, new_block)
+
+    wrapper: Function = coroutine
+    if inspect.isasyncgenfunction(function):
+        wrapper = _iterated_in(new_block, function)
+    elif inspect.isasyncgenfunction(inspect.unwrap(function)) and not inspect.iscoroutinefunction(function):
+        wrapper = hidden
+    return functools.wraps(function)(wrapper)
+
+
+def in_block(function: Function, new_block: NewBlock) -> Function:
+    """Runs each call of any kind of function in a block of its own."""
+    if _is_async(function):
+        return in_async_block(function, lambda: _InThread(new_block()))
+    # Another decorator can hide the kind of the function.
+    inner = inspect.unwrap(function)
+    hides_async, hides_generator = _is_async(inner), inspect.isgeneratorfunction(inner)
+
+    @functools.cache
+    def warn_once() -> None:
+        log.warning(
+            "the block that decorates %s does not cover the work that this function leaves to its result: "
+            "use `with` inside of that work",
+            getattr(function, "__name__", function),
+        )
+
+    def plain(*args: Any, **kwargs: Any) -> Any:
+        call = functools.partial(function, *args, **kwargs)
+        # A wait on the event loop would keep the holder of the lock from going on.
+        is_on_loop = hides_async and _has_running_loop()
+        with nullcontext() if is_on_loop else new_block():
+            result = call()
+        covered = result
+        if hides_async or inspect.iscoroutine(result):
+            covered = _covered_async(result, call, lambda: _InThread(new_block()))
+        elif hides_generator:
+            covered = _covered(result, call, new_block)
+        if covered is result and (is_on_loop or inspect.isgenerator(result) or inspect.isasyncgen(result)):
+            warn_once()
+        return covered
+
+    def generator(*args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
+        with new_block():
+            return (yield from function(*args, **kwargs))
+
+    wrapper: Function = generator if inspect.isgeneratorfunction(function) else plain
+    return functools.wraps(function)(wrapper)
+
+
+def _is_async(function: Function) -> bool:
+    return inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function)
+
+
+def _has_running_loop() -> bool:
+    with suppress(RuntimeError):
+        return asyncio.get_running_loop().is_running()
+    return False
+
+
+def _covered(result: Any, call: Callable[[], Any], new_block: NewBlock) -> Any:
+    """Puts a generator or a context manager into a block. Any other result stays as it is.
+
+    A context manager of `contextlib` can decorate a function in turn. Then `call` makes a new one for each use.
+    """
+    unused = [result]
+
+    def generator() -> Generator[Any, Any, Any]:
+        with new_block():
+            return (yield from result)
+
+    def manager() -> Generator[Any, None, None]:
+        with new_block(), unused.pop() if unused else call() as value:
+            yield value
+
+    if inspect.isgenerator(result):
+        return generator()
+    is_manager = isinstance(result, ContextDecorator)
+    return contextmanager(manager)() if is_manager else result
+
+
+def _covered_async(result: Any, call: Callable[[], Any], new_block: NewAsyncBlock) -> Any:
+    """Like `_covered`, for a coroutine, an asynchronous generator or an asynchronous context manager."""
+    unused = [result]
+
+    async def manager() -> AsyncGenerator[Any, None]:
+        async with new_block(), unused.pop() if unused else call() as value:
+            yield value
+
+    if inspect.iscoroutine(result):
+        return _awaited_in(new_block(), result)
+    if inspect.isasyncgen(result):
+        return _iterated_in(new_block, unused.pop)()
+    is_manager = isinstance(result, AsyncContextDecorator)
+    return asynccontextmanager(manager)() if is_manager else result
+
+
+def _iterated_in(new_block: NewAsyncBlock, function: Function) -> Function:
+    """Returns an asynchronous generator function that runs the generator of `function` in a block."""
 
     async def generator(*args: Any, **kwargs: Any) -> AsyncGenerator[Any, Any]:
         # There is no asynchronous `yield from`.
@@ -37,32 +151,12 @@ def in_async_block(function: Function, new_block: NewAsyncBlock) -> Function:
                 except BaseException as error:
                     step = items.athrow(error)
 
-    wrapper: Function = generator if inspect.isasyncgenfunction(function) else coroutine
-    return functools.wraps(function)(wrapper)
+    return generator
 
 
-def in_block(function: Function, new_block: NewBlock) -> Function:
-    """Runs each call of any kind of function in a block of its own."""
-    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
-        return in_async_block(function, lambda: _InThread(new_block()))
-
-    def plain(*args: Any, **kwargs: Any) -> Any:
-        with new_block():
-            result = function(*args, **kwargs)
-        # Another decorator can hide a coroutine function.
-        return _awaited_in(new_block(), result) if inspect.iscoroutine(result) else result
-
-    def generator(*args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
-        with new_block():
-            return (yield from function(*args, **kwargs))
-
-    wrapper: Function = generator if inspect.isgeneratorfunction(function) else plain
-    return functools.wraps(function)(wrapper)
-
-
-async def _awaited_in(block: AbstractContextManager[object], body: Coroutine[Any, Any, Any]) -> Any:
+async def _awaited_in(block: AbstractAsyncContextManager[object], body: Coroutine[Any, Any, Any]) -> Any:
     with closing(body):
-        async with _InThread(block):
+        async with block:
             return await body
 
 

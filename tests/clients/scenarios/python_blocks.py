@@ -40,6 +40,83 @@ asyncio.run(main())"""
 
 
 @Scenario(ONCE)
+async def a_decorating_lock_protects_a_generator_below_another_decorator(t: Trial) -> None:
+    source = """
+import contextlib, functools, logging
+logging.basicConfig(format="%(message).34s")
+def is_held():
+    return client.leader(P + "job") is not None
+def hidden(function):
+    return functools.wraps(function)(lambda: function())
+def generator():
+    try:
+        yield is_held()
+    except KeyError:
+        print("thrown", is_held())
+async def async_generator():
+    yield is_held()
+lock = client.lock(P + "job", ttl=3600)
+section = lock(contextlib.contextmanager(generator))
+with section() as was_held:
+    print(was_held, end=" ")
+    raise KeyError
+decorated = section()(is_held)
+print(decorated(), decorated(), list(lock(hidden(generator))()), lock(functools.wraps(generator)(lambda: is_held()))())
+
+async def main():
+    async def enter(section):
+        async with section() as was_held:
+            # The call alone must not wait for the lock, because that would stop the event loop.
+            section()
+            return was_held and is_held()
+    async with raftkv.AsyncClient(timeout=90) as other:
+        for each in (lock, other.lock(P + "job", ttl=3600)):
+            section = each(contextlib.asynccontextmanager(async_generator))
+            items = [item async for item in each(hidden(async_generator))()]
+            print(items, await asyncio.gather(enter(section), enter(section)))
+asyncio.run(main())
+
+# Nothing says that this function is a generator, so its caller may take the lock while it iterates.
+returning = lock(lambda: generator())
+print(list(returning()), list(returning()))"""
+    warning, unprotected = "the block that decorates <lambda> ", "[False] [False]"
+    expected = ["True thrown True", "True True [True] True", *["[True] [True, True]"] * 2, warning, unprotected]
+    await prints(t, source, *expected)
+
+
+@Scenario(ONCE)
+async def the_end_of_an_exit_stack_closes_only_the_entries_of_that_stack(t: Trial) -> None:
+    source = """
+from contextlib import AsyncExitStack, ExitStack
+shared = client.lease(3600)
+def show():
+    print(*(int(lease.held) for lease in leases), sep="")
+
+one, two = ExitStack(), ExitStack()
+leases = [stack.enter_context(shared) for stack in (one, two, one)]
+for stack in (one, two):
+    stack.close(), show()
+
+# After `pop_all`, nothing tells the entries apart, so they stay open until all have ended.
+leases = [stack.enter_context(shared) for stack in (one, two)]
+for stack in (one.pop_all(), two.pop_all()):
+    stack.close(), show()
+with shared as outer:
+    leases = [outer, one.enter_context(shared)]
+    one.pop_all().close(), show()
+show()
+
+async def main():
+    async with raftkv.AsyncClient(timeout=90) as other:
+        block, stacks = other.lease(3600), [AsyncExitStack(), AsyncExitStack()]
+        leases[:] = [await stack.enter_async_context(block) for stack in stacks]
+        for stack in stacks:
+            await stack.aclose(), show()
+asyncio.run(main())"""
+    await prints(t, source, "010", "000", "11", "00", "11", "00", "01", "00")
+
+
+@Scenario(ONCE)
 async def a_decorated_coroutine_that_is_cancelled_keeps_no_lock(t: Trial) -> None:
     source = """
 @client.lock(P + "job", ttl=3600)
@@ -95,7 +172,7 @@ with ThreadPoolExecutor(1) as one, ThreadPoolExecutor(1) as two:
     one.submit(stacks[0].close).result()
     print([lease.held for lease in leases])
     try:
-        stacks[1].close()
+        stacks[1].pop_all().close()
     except RuntimeError:
         print([lease.held for lease in leases])
 

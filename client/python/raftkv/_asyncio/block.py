@@ -31,7 +31,8 @@ class AsyncBlock(AbstractAsyncContextManager[Opened]):
         return self._entries.enter(await self._open())
 
     async def __aexit__(self, *_: object) -> None:
-        await self._entries.exit()._close()
+        for opened in self._entries.exit():
+            await opened._close()
 
     def __call__(self, function: Function) -> Function:
         """Runs the body of a decorated function in the block."""

@@ -137,7 +137,8 @@ class Opening(Generic[Opened]):
         return self._entries.enter(await self._open())
 
     async def __aexit__(self, *_: object) -> None:
-        await self._entries.exit().close()
+        for opened in self._entries.exit():
+            await opened.close()
 
 
 def opening(open: Callable[[], Awaitable[Opened]]) -> Opening[Opened]:

@@ -32,7 +32,8 @@ class Block(AbstractContextManager[Opened]):
         return self._entries.enter(self._open())
 
     def __exit__(self, *_: object) -> None:
-        self._entries.exit()._close()
+        for opened in self._entries.exit():
+            opened._close()
 
     def __call__(self, function: Function) -> Function:
         """Runs the body of a decorated function in the block."""
