@@ -48,8 +48,10 @@ def endpoints_of(endpoints: str | Sequence[str] | None, *, has_tls_files: bool) 
         endpoints = _variable("ENDPOINTS") or LOCAL_NODES
     given = endpoints.split(",") if isinstance(endpoints, str) else endpoints
     urls = [_stripped("an endpoint", url).rstrip("/") for url in given]
-    if not urls:
+    if not any(urls):
         raise ValueError("the list of endpoints is empty: name at least one, such as http://localhost:8080")
+    if not all(urls):
+        raise ValueError("the list of endpoints has an empty entry: remove the extra comma")
     if any("@" in url for url in urls):
         raise ValueError("an endpoint contains a login: remove it, and pass user and password, or a token")
     for url in urls:

@@ -86,9 +86,10 @@ function endpointsOf(options: ClientOptions): string[] {
   const { endpoints = variable('ENDPOINTS', options) ?? LOCAL_NODES } = options;
   const list = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
   const urls = list.map(url => url.trim().replace(/\/+$/, ''));
-  if (urls.length === 0) {
+  if (!urls.some(Boolean)) {
     throw new TypeError('the list of endpoints is empty: name at least one, such as http://localhost:8080');
   }
+  if (urls.includes('')) throw new TypeError('the list of endpoints has an empty entry: remove the extra comma');
   if (urls.some(url => url.includes('@'))) {
     throw new TypeError('an endpoint contains a login: remove it, and pass user and password, or a token');
   }

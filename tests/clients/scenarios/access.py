@@ -64,6 +64,7 @@ async def invalid_settings_are_explained_without_secrets(t: Trial) -> None:
         ({"endpoints": ["localhost:7001"]}, "is no URL"),
         ({"endpoints": ["http://localhost:port"]}, "is no URL"),
         ({"endpoints": []}, "is empty"),
+        ({"endpoints": ["http://localhost:8080", ""]}, "remove the extra comma"),
         ({"endpoints": ["http://alice:s3cret@localhost:8080"]}, "contains a login"),
         ({"endpoints": ["http://node.invalid"], "token": "s3cret"}, "only over TLS"),
         ({"token": "s3cret\r\nX: y"}, "invalid characters"),

@@ -7,6 +7,8 @@ from proxy import mock
 from remote import fails
 from trial import OVER_HTTP, Scenario, Trial
 
+from .python_programs import ONCE, prints
+
 
 @Scenario(OVER_HTTP)
 async def an_undo_is_a_dry_run_until_it_is_applied_and_spares_later_changes(t: Trial) -> None:
@@ -63,3 +65,16 @@ async def an_undo_that_stops_halfway_says_how_to_complete_it(t: Trial) -> None:
     client = await t.connect(endpoints=[url])
     error = await fails(client.undo(prefix="a/", ago=60, apply=True), "OutcomeUnknown")
     assert "41 and until" in error.message and "57" in error.message, error
+
+
+@Scenario(ONCE)
+async def the_undo_of_a_key_that_looks_like_a_prefix_warns(t: Trial) -> None:
+    source = """
+key = P + "u/"
+client.set(key, "")
+try:
+    client.undo(key)
+except DeprecationWarning as warning:
+    print("write Prefix" in str(warning))
+print(client.undo(raftkv.Range(key, key + chr(0))).actions == {key: "delete"})"""
+    await prints(t, source, "True", "True")

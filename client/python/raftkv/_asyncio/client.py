@@ -197,7 +197,7 @@ class AsyncClient:
 
     async def undo(
         self,
-        keys: Data | Prefix,
+        keys: Keys,
         *,
         to_revision: int | None = None,
         ago: float | None = None,
@@ -208,11 +208,14 @@ class AsyncClient:
         """Puts a key or a `Prefix` back to its state at `to_revision` or `ago`. It is a dry run without `apply`.
 
         With only a key, it takes back the last change of that key. Keys that have changed again after `until_revision`
-        are skipped, unless the call has `force`. An undo that stops halfway raises `OutcomeUnknown`.
+        are skipped, unless the call has `force`. An undo that stops halfway raises `OutcomeUnknown`. A `Range`
+        must cover exactly one key.
         """
-        fields, transport = bounds(keys), self._transport()
+        fields, transport = key_or_range(keys), self._transport()
         if "from" in fields:
-            raise TypeError("an undo takes a key or a Prefix, not a Range")
+            if fields.get("to") != fields["from"] + b"\0":
+                raise TypeError("an undo takes a key or a Prefix, not a Range of several keys")
+            fields = {"key": fields["from"]}
         start = {"from_revision": to_revision, "ago": _state(None, ago, False)["ago"]}
         to, until = await revisions_of(transport, fields, start, until_revision)
         options = {"to_revision": to, "until_revision": until, "apply": apply, "force": force}
