@@ -25,6 +25,7 @@ use self::allowance::Allowance;
 use super::session::Session;
 use super::{CLUSTER_VERSION, Result, errors, last_deletes, records};
 use crate::disk::is_full;
+use crate::internal::place_to_abandon;
 use crate::logging::BoundedLines;
 use crate::replica::place_after_history;
 use crate::runtime::Scratch;
@@ -85,10 +86,9 @@ async fn read_backup(session: &Session) -> Result<Conversion> {
     let (BackupPiece { mut next, .. }, version) = begin_backup(session).await?;
     conversion.version = version;
     while let Some(place) = next {
-        // The last piece closes the backup.
-        let close = || piece(session, BackupRequest::Continue(place_after_history(&place)));
         if conversion.contents.is_complete() {
-            close().await?;
+            // The last piece closes the backup.
+            piece(session, BackupRequest::Continue(place_after_history(&place))).await?;
             break;
         }
         let read = piece(session, BackupRequest::Continue(place.clone())).await?;
@@ -97,7 +97,7 @@ async fn read_backup(session: &Session) -> Result<Conversion> {
             Ok(conversion) => conversion,
             // An open backup would keep files, and one of the node's few places for backups.
             Err(status) => {
-                drop(close().await);
+                drop(piece(session, BackupRequest::Continue(place_to_abandon(&place))).await);
                 return Err(status);
             }
         };

@@ -15,10 +15,13 @@ pub(super) struct Allowance {
 }
 
 impl Allowance {
-    /// The file must not worsen the state of the disk. So it leaves the reserve free, or on a low disk a quarter of it,
-    /// which is above the floor.
+    /// The file must not worsen the state of the disk. So it leaves the reserve free. On a low disk it leaves half of it,
+    /// below which a follower refuses puts, and if less than that is free, a quarter, which is above the floor.
     pub(super) fn new(scratch: Scratch, disk: Option<DiskStatistics>) -> Allowance {
         let kept_bytes = match disk {
+            Some(disk) if disk.is_low && disk.free_bytes > Some(disk.reserve_bytes / 2) => {
+                disk.reserve_bytes / 2
+            }
             Some(disk) if disk.is_low => disk.reserve_bytes / 4,
             Some(disk) => disk.reserve_bytes,
             None => scratch.reserve_bytes,
@@ -35,8 +38,8 @@ impl Allowance {
         let free_bytes = self.scratch.free_bytes()?;
         if free_bytes < self.kept_bytes.saturating_add(bytes) {
             let problem = format!(
-                "its temporary file needs at least {} MiB, but only {} MiB are free, and {} MiB must stay free",
-                (self.taken_bytes + bytes).div_ceil(1 << 20),
+                "its temporary file takes about as much space as all keys and values, but only {} MiB are free, and {} MiB must \
+                 stay free",
                 (free_bytes + self.taken_bytes) >> 20,
                 self.kept_bytes.div_ceil(1 << 20)
             );
@@ -58,16 +61,21 @@ mod tests {
             reserve_bytes: 0,
         };
         let eighth = scratch.free_bytes().unwrap() / 8;
-        let fits = |is_low, eighths| {
+        let fits = |reserve, eighths| {
             let disk = DiskStatistics {
-                free_bytes: None,
-                reserve_bytes: 6 * eighth,
-                is_low,
+                free_bytes: Some(8 * eighth),
+                reserve_bytes: reserve * eighth,
+                is_low: reserve > 8,
             };
             let mut allowance = Allowance::new(scratch.clone(), Some(disk));
             allowance.take(eighths * eighth).is_ok()
         };
-        assert_eq!([fits(false, 1), fits(false, 3)], [true, false]);
-        assert_eq!([fits(true, 5), fits(true, 8)], [true, false]);
+        assert_eq!([fits(6, 1), fits(6, 3)], [true, false]);
+        assert_eq!(
+            [fits(12, 1), fits(12, 3)],
+            [true, false],
+            "a follower would be full"
+        );
+        assert_eq!([fits(20, 2), fits(20, 4)], [true, false]);
     }
 }

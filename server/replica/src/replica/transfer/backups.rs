@@ -31,6 +31,9 @@ const COMPLETE_FOR: Duration = Duration::from_secs(60);
 /// much sooner.
 const YIELDS_AFTER: Duration = Duration::from_secs(5);
 
+/// Size of the number of a backup, with which each of its places begins.
+const NUMBER_BYTES: usize = size_of::<u64>();
+
 const NO_SPACE_TO_FLUSH: &str = "a backup begins with a flush, and this node's disk has no space for that: see \
     `kvctl status`, or copy the keys with `kvctl export --consistency stale`";
 
@@ -127,6 +130,10 @@ impl Backups {
             BackupRequest::Begin | BackupRequest::Archive(ArchiveRequest::Begin(_)) => {
                 return Some(PendingRead::linearizable(ticket, Wanted::Backup));
             }
+            BackupRequest::Continue(place) if place.len() == NUMBER_BYTES => {
+                self.abandon(core, ticket, place, out);
+                return None;
+            }
             BackupRequest::Continue(place) => decode_place(place),
             BackupRequest::Archive(ArchiveRequest::SkipHistory(place)) => {
                 decode_place(&place_after_history(place))
@@ -154,6 +161,23 @@ impl Backups {
             out.answer(former.ticket, core.refusal(ErrorCode::Overloaded, message));
         }
         None
+    }
+
+    /// Closes the backup of a [`place_to_abandon`] as an incomplete one, and answers with an empty last piece.
+    fn abandon(&mut self, core: &Core, ticket: Ticket, place: &[u8], out: &mut Outbox) {
+        let is_it = |backup: &mut Backup| backup.snapshot.0.to_le_bytes() == place;
+        let abandoned = self.0.extract_if(.., is_it).collect();
+        self.end_backups(
+            core,
+            abandoned,
+            (ErrorCode::BadRequest, "the backup was abandoned"),
+            out,
+        );
+        let (bytes, next) = (Bytes::new(), None);
+        out.answer(
+            ticket,
+            core.respond(Ok(Answer::Backup(BackupPiece { bytes, next }))),
+        );
     }
 
     /// Starts a backup of the applied state. It has everything that was acknowledged before the request, unless the
@@ -366,6 +390,13 @@ fn encode_place(snapshot: SnapshotNumber, position: &Position) -> Bytes {
 #[must_use]
 pub fn place_after_history(place: &[u8]) -> Bytes {
     decode_place(place).map_or_else(Bytes::new, |(snapshot, _)| encode_place(snapshot, &Position::End))
+}
+
+/// Turns the place of a backup's next piece into one that closes the backup, for a reader that has failed. Unlike a read
+/// of the last piece, that does not count as a complete backup, which would silence the alerts about missing ones.
+#[must_use]
+pub fn place_to_abandon(place: &Bytes) -> Bytes {
+    place.slice(..NUMBER_BYTES.min(place.len()))
 }
 
 /// The place of the piece at the encoded `position`, in the backup that `place` belongs to.

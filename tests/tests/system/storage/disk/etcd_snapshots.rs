@@ -63,6 +63,18 @@ fn a_snapshot_works_on_a_low_disk_if_its_copy_fits_and_otherwise_names_the_cause
         disk.leave_mib(16);
         snapshot(&cluster).is_err()
     });
+    let backups = |result: &str| {
+        cluster
+            .node(0)
+            .metric(&format!("raftkv_backups_total{{result=\"{result}\"}}"))
+    };
+    let complete = backups("complete");
     assert_refused();
+    assert_eq!(
+        backups("complete"),
+        complete,
+        "the alerts would take a failure for a backup"
+    );
+    assert!(backups("incomplete") >= Some(5.0));
     assert!(cluster.node(0).output().contains("cannot prepare a snapshot"));
 }
