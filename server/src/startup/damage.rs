@@ -1,10 +1,11 @@
 //! Errors that come from damaged or missing files: which data do they affect, and what is the cure?
 
+use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::data_directory::identity::IdentityError;
-use crate::disk::SmallFileError;
+use crate::disk::{OTHER_LIMITS, SmallFileError, is_full};
 use crate::error::ServerError;
 use crate::internal::is_failed_read;
 use crate::life::store_of_base;
@@ -18,15 +19,26 @@ const STATE: &str = "Current data can be affected";
 const NO_DATA: &str = "This file holds no keys";
 
 impl ServerError {
-    /// Says which data is affected, and how a single node is cured; `None`: the cause is no damaged file.
+    /// Says which data is affected, and how a single node is cured, or what can cause a lack of space; `None`: the cause is
+    /// neither a damaged file nor a lack of space.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
+        if self.lacks_space() {
+            return Some(format!(
+                "The volume may lack something other than free space. {OTHER_LIMITS}"
+            ));
+        }
         self.affected().map(|affected| {
             format!(
                 "{affected}. If no other node has the data, do not replace this one, but run `raftkv recover --data-dir \
                  DIR --new-cluster --salvage`: it saves the readable keys, lists the lost ones, and gives up the history"
             )
         })
+    }
+
+    fn lacks_space(&self) -> bool {
+        let mut causes = std::iter::successors(Some(self as &dyn Error), |error| (*error).source());
+        causes.any(|cause| cause.downcast_ref().is_some_and(is_full))
     }
 
     pub(crate) fn is_damage(&self) -> bool {

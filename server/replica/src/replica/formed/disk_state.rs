@@ -52,10 +52,13 @@ impl Formed {
             let (free_bytes, reserve_bytes) = (disk.free_bytes.unwrap_or(0), disk.reserve_bytes);
             if known.is_low {
                 mark("disk nearly full");
-                out.log_event(LogEvent::SpaceLow {
-                    free_bytes,
-                    reserve_bytes,
-                });
+                // Otherwise the warning below names the true cause.
+                if core.space.other_limit().is_none() {
+                    out.log_event(LogEvent::SpaceLow {
+                        free_bytes,
+                        reserve_bytes,
+                    });
+                }
                 self.flushes.release_spare_log(core, out);
             } else {
                 mark("room on the disk again");

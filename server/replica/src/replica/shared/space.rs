@@ -326,7 +326,7 @@ impl Space {
     }
 
     /// The cause of a failed flush, if the free space was enough before that attempt, and still is.
-    fn other_limit(&self) -> Option<String> {
+    pub(crate) fn other_limit(&self) -> Option<String> {
         let free_bytes = self.facts.free_bytes.min(self.postponed?.free_bytes);
         other_limit(free_bytes).filter(|_| free_bytes >= self.facts.needed_bytes(State::Normal))
     }

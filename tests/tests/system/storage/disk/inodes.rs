@@ -1,6 +1,6 @@
 //! Writes that fail although the volume has much free space.
 
-use raftkv_harness::{Cluster, Deadline, Links, eventually, incompressible, wait_for};
+use raftkv_harness::{Cluster, Deadline, Exit, Links, eventually, incompressible, wait_for};
 
 use super::{LARGE_MIB, PATIENCE_SECONDS, SmallDisk, mount};
 
@@ -35,6 +35,7 @@ fn a_flush_without_inodes_says_that_space_is_free() {
     assert_names_the_limits(&node.ready().unwrap_err());
     eventually("the log line", || node.output().contains("flush waits"));
     assert_names_the_limits(&node.output());
+    assert!(!node.output().contains("nearly full"), "{}", node.output_tail());
     disk.leave_files(1000);
     node.wait_until_ready(Deadline::seconds(PATIENCE_SECONDS));
 }
@@ -58,4 +59,23 @@ fn a_log_without_inodes_says_that_space_is_free() {
     });
     disk.leave_files(1000);
     eventually("a put", || cluster.set(0, "k", "v").status == 200);
+}
+
+#[test]
+fn a_start_without_inodes_names_them() {
+    let Some((mut cluster, disk)) = without_inodes(&[]) else {
+        return;
+    };
+    cluster.kill9_all();
+    // The start could use a spare segment, or the inode of an unfinished one.
+    for entry in std::fs::read_dir(&disk.path).expect("the volume").flatten() {
+        if entry.file_name().to_string_lossy().contains("spare") {
+            std::fs::remove_file(entry.path()).expect("nothing uses it");
+        }
+    }
+    disk.leave_files(0);
+    let node = cluster.node_mut(0);
+    node.start();
+    assert_eq!(node.wait_for_exit(), Exit::Code(1));
+    assert!(node.output().contains("inodes"), "{}", node.output_tail());
 }
