@@ -286,7 +286,8 @@ fn a_time_before_the_cluster_existed_is_beyond_its_history() {
         let undo = shell(&cluster, &format!("kvctl undo -p app/ --ago 10m {flags}"));
         assert_eq!(undo.code, Some(2), "{undo:?}");
         assert!(
-            undo.stderr.contains("begins at revision 1: give a shorter time"),
+            undo.stderr.contains("begins at revision 1: give a shorter time")
+                && undo.stderr.contains("deletes every key"),
             "{undo:?}"
         );
     }

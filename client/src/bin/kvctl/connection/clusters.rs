@@ -72,10 +72,11 @@ impl Clusters {
         }
     }
 
-    /// The endpoints for a long run with this cluster: its own, and then those that may belong to it later. `None`: it has
-    /// not answered.
+    /// The endpoints for a long run with this cluster: its own, and then those that may belong to it later. `None`: all
+    /// belong to other clusters.
     pub(crate) fn lasting_endpoints(&self, cluster: ClusterId) -> Option<Vec<String>> {
-        Some([&self.serving.get(&cluster)?[..], &self.unknown].concat())
+        let own = self.serving.get(&cluster).map_or(&[][..], Vec::as_slice);
+        Some([own, &self.unknown].concat()).filter(|endpoints| !endpoints.is_empty())
     }
 
     /// A line for each selected cluster with the flag that names it. Each line begins with a line break.
@@ -97,7 +98,16 @@ impl Options {
     pub(crate) async fn require_one_cluster(&self) -> Result<(), Trouble> {
         let clusters = Clusters::ask(self).await?;
         if let Some(cluster) = clusters.only()? {
-            self.restrict_to(clusters.serving[&cluster].clone());
+            let (own, unknown) = (&clusters.serving[&cluster], &clusters.unknown);
+            // The one that has answered can be the reused machine.
+            if unknown.len() > own.len() {
+                eprintln!(
+                    "kvctl: using cluster {cluster} at {}; most endpoints are silent, empty or fenced: {}",
+                    own.join(","),
+                    unknown.join(",")
+                );
+            }
+            self.restrict_to(own.clone());
         }
         Ok(())
     }
@@ -130,6 +140,13 @@ mod tests {
             mixed.lasting_endpoints(ClusterId(1)).expect("some"),
             ["b", "d", "a"]
         );
-        assert_eq!(mixed.lasting_endpoints(ClusterId(3)), None);
+        assert_eq!(
+            mixed.lasting_endpoints(ClusterId(3)).expect("one may be down"),
+            ["a"]
+        );
+        assert_eq!(
+            clusters(&[Some(1), Some(2)]).lasting_endpoints(ClusterId(3)),
+            None
+        );
     }
 }

@@ -159,7 +159,12 @@ impl Target {
             }
             Target::Ago { .. } => format!(
                 "history does not reach back that far; it begins at revision {oldest}: give a shorter time, \
-                 or that revision"
+                 or that revision{}",
+                if oldest == Revision(1) {
+                    ". It is the empty store, so an undo to it deletes every key"
+                } else {
+                    ""
+                }
             ),
             Target::Latest => unreachable!("the latest state is kept"),
         };

@@ -83,8 +83,8 @@ impl Status {
         if options.output != Format::Json && lacks_majority(&nodes) {
             eprintln!(
                 "kvctl: no reachable node knows a leader: writes fail, and only stale reads are answered, until a majority of \
-                 the members can reach each other; if the majority is lost for ever, run `raftkv recover` on a \
-                 copy of a surviving data directory"
+                 the members can reach each other. Read the logs of the silent nodes, and start them again. Only \
+                 if the majority is lost for ever, run `raftkv recover` on a copy of a surviving data directory"
             );
         }
         match nodes.iter().any(|node| node.outcome.is_ok()) {

@@ -17,7 +17,7 @@ pub(super) async fn choose(storage: &impl Storage, options: &Options) -> Result<
         Some(claim) => Some(claim.source.cluster),
         None => clusters.only()?,
     };
-    // Without an answer of its own cluster, the archiver reports what it finds instead.
+    // If no endpoint can belong to its own cluster, the archiver reports what it finds instead.
     let Some(endpoints) = own.and_then(|own| clusters.lasting_endpoints(own)) else {
         return Ok(());
     };
