@@ -436,7 +436,9 @@ fn a_session_that_has_lost_its_results_for_space_still_applies_each_write_once()
     restart(&mut a);
     let retried = a.apply_checked(0, &command).unwrap().unwrap_err();
     assert!(
-        retried.message.contains("applied, with the store at revision 3"),
+        retried
+            .message
+            .contains("has run once, with the store at revision 3"),
         "{retried}"
     );
     assert_eq!(
