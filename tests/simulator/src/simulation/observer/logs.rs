@@ -410,11 +410,16 @@ impl Observer {
             let own = self.views[view].identity;
             let acknowledged = |peer: usize| self.acknowledged.get(&(peer, own)).copied();
             // A match is withdrawn as a whole, and only if the peer has refused an entry that it had acknowledged (R99).
+            // A late acknowledgement in the same batch can set a lower one, so this check need not see the withdrawal itself.
             let has_revoked = |&peer: &usize| {
                 let (_, highest) = acknowledged(peer).unwrap_or_default();
                 (before.1..=highest).any(|index| self.refused.contains(&(peer, own, term, index)))
             };
-            let is_withdrawn = || matched == 0 && self.by_identity.get(&known.peer.0).is_none_or(has_revoked);
+            let is_withdrawn = || {
+                self.by_identity
+                    .get(&known.peer.0)
+                    .map_or(matched == 0, has_revoked)
+            };
             let fell = before.0 == term && matched < before.1 && !is_withdrawn();
             let is_reported = matched == 0
                 || self
