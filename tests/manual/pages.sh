@@ -44,7 +44,8 @@ follow() {
         trap - ERR
     else
         while IFS= read -r -u 4 line; do
-            if [[ $command == *[\\\|] ]]; then
+            # As in a shell, a command continues after a backslash, and while a pipe or a quote is open.
+            if [[ $command == *\\ ]] || ! bash -n <<<"$command" 2>/dev/null; then
                 command+=$'\n'$line
             elif [[ $line == '$ '* ]]; then
                 [ -z "$command" ] || compare "$command" "$printed"

@@ -66,7 +66,8 @@ func Follow(ctx context.Context, client *clientv3.Client, prefix string, show fu
 			values[string(record.Key)] = string(record.Value)
 		}
 		show(values)
-		for batch := range client.Watch(ctx, prefix, clientv3.WithPrefix(), clientv3.WithRev(listing.Header.Revision+1)) {
+		afterListing := clientv3.WithRev(listing.Header.Revision + 1)
+		for batch := range client.Watch(ctx, prefix, clientv3.WithPrefix(), afterListing) {
 			if err := batch.Err(); errors.Is(err, rpctypes.ErrCompacted) {
 				break // The missed changes are gone, so read all keys again.
 			} else if err != nil {
@@ -87,7 +88,9 @@ func Follow(ctx context.Context, client *clientv3.Client, prefix string, show fu
 // Undo takes back the changes below a prefix after the revision to, up to the revision until.
 // It returns the action for each key. If it fails, it is safe to call it again.
 func Undo(node, prefix string, to, until int64) (map[string]string, error) {
-	request := map[string]any{"prefix_base64": []byte(prefix), "to_revision": to, "until_revision": until, "apply": true}
+	request := map[string]any{
+		"prefix_base64": []byte(prefix), "to_revision": to, "until_revision": until, "apply": true,
+	}
 	actions := map[string]string{}
 	for {
 		var page struct {

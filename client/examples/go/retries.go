@@ -67,12 +67,15 @@ func (c lease) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest, o ...o
 }
 
 // once sends all attempts of a call with the same key, including those that clientv3 makes after a new login.
-func once[Q, R any](ctx context.Context, call func(context.Context, Q, ...option) (R, error), r Q, o []option) (none R, _ error) {
+func once[Q, R any](
+	ctx context.Context, call func(context.Context, Q, ...option) (R, error), r Q, o []option,
+) (none R, _ error) {
 	key := make([]byte, 16)
 	if _, err := rand.Read(key); err != nil {
 		return none, err
 	}
-	ctx = metadata.AppendToOutgoingContext(ctx, "idempotency-key", hex.EncodeToString(key), "idempotency-ttl", keySeconds)
+	ctx = metadata.AppendToOutgoingContext(ctx,
+		"idempotency-key", hex.EncodeToString(key), "idempotency-ttl", keySeconds)
 	return repeat(ctx, func(ctx context.Context) (R, error) { return call(ctx, r, o...) })
 }
 
