@@ -4,6 +4,10 @@
 /// [`raftkv_raft::simulation::set_mutant`]. `tests/planted/bugs.txt` names their reproducers.
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "later_leaders_drop_writes",
+        "from term 3 on, a leader answers each write with an unknown outcome, and proposes none (I20)",
+    ),
+    (
         "outdated_process_welcomed",
         "the former machine of a moved member takes its place again (R108)",
     ),

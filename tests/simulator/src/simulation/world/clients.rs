@@ -87,8 +87,9 @@ pub(super) struct Clients {
     pub(super) recorder: Recorder,
     /// Nodes that clients contact: all nodes, or the healed ones.
     pub(super) turn_to: Vec<usize>,
-    /// Whether a write of the [checker](Clients::checker) has succeeded.
-    pub(super) has_checker_written: bool,
+    /// The nodes that have served the [checker](Clients::checker), each with the kind of the operation.
+    pub(super) checked: Vec<(usize, Asked)>,
+    checker_timeout_us: Micros,
 }
 
 impl Clients {
@@ -104,7 +105,8 @@ impl Clients {
             counts: Counts::default(),
             recorder: Recorder::default(),
             turn_to: (0..plan.nodes).collect(),
-            has_checker_written: false,
+            checked: Vec::new(),
+            checker_timeout_us: super::settle::checker_timeout_us(plan),
         }
     }
 
@@ -135,6 +137,13 @@ impl Clients {
     /// Returns the client that checks whether the cluster has come to rest.
     pub(super) fn checker(&self) -> usize {
         self.clients.len() - 1
+    }
+
+    fn timeout_us(&self, client: usize) -> Micros {
+        match client == self.checker() {
+            true => self.checker_timeout_us,
+            false => self.plan.timeout_us,
+        }
     }
 
     pub(super) fn is_idle(&self, client: usize) -> bool {
@@ -250,7 +259,7 @@ impl World {
 
     /// Sends the current attempt of the ongoing operation.
     fn attempt(&mut self, client: usize) {
-        let timeout_us = self.clients.plan.timeout_us;
+        let timeout_us = self.clients.timeout_us(client);
         let turn_to = &self.clients.turn_to;
         let Some(ongoing) = &mut self.clients.clients[client].ongoing else {
             return;
@@ -279,7 +288,7 @@ impl World {
         let Some(request) = self.request_of(client, attempt) else {
             return;
         };
-        let patience_us = self.clients.plan.timeout_us;
+        let patience_us = self.clients.timeout_us(client);
         let waiting = Waiting::Client { client, attempt };
         if self.hand(to, waiting, request, patience_us).is_none() {
             self.reply(to, client, attempt, Reply::Unreachable);
@@ -383,8 +392,9 @@ impl World {
                 Ok(answer) => {
                     let invocation = ongoing.invocation.clone();
                     self.observer.answered(by, &invocation, attempt, &response);
-                    self.clients.has_checker_written |=
-                        client == self.clients.checker() && invocation.asked == Asked::Put;
+                    if client == self.clients.checker() {
+                        self.clients.checked.push((by, invocation.asked));
+                    }
                     match answer {
                         Answer::Range(page) => self.page_arrived(client, page),
                         answer => self.succeeded(client, answer),

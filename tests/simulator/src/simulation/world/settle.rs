@@ -1,8 +1,10 @@
 //! Liveness (I20) and stability (I21). A quorum is healed, and all other faults become permanent. The healed
-//! core must then elect a leader, answer its clients and agree on one state within a bounded time.
+//! core must then elect a leader and agree on one state within a bounded time. Each of its members must be ready, have an
+//! open gate, and serve a write and a linearizable read. An error or an unknown outcome does not count as service.
 //!
-//! Nodes with a hanging thread stay connected to the core, and may lead. The core must then also accept a write.
+//! Nodes with a hanging thread stay connected to the core, and may lead.
 
+use raftkv_core::internal::Gate;
 use raftkv_raft::{Configuration, NodeId, RoleName};
 
 use super::{Happening, Micros, World};
@@ -26,7 +28,6 @@ pub(super) struct Settling {
     until: Micros,
     /// Highest term at the start.
     term: u64,
-    has_asked: bool,
     /// Time at which the core came to rest. From then on leases and sessions expire.
     rests_since: Option<Micros>,
 }
@@ -72,7 +73,6 @@ impl World {
             core: core.clone(),
             until,
             term,
-            has_asked: false,
             rests_since: None,
         });
         if ending == Ending::Calm {
@@ -80,7 +80,6 @@ impl World {
                 core,
                 until,
                 term,
-                has_asked: false,
                 rests_since: None,
             });
         }
@@ -259,13 +258,11 @@ impl World {
                 return;
             }
             let core = calm.core.clone();
-            let has_asked = calm.has_asked;
             let until = self.now + self.rest_bound();
             self.settling = Some(Settling {
                 core,
                 until,
                 term,
-                has_asked,
                 rests_since: None,
             });
             self.calm = None;
@@ -274,19 +271,17 @@ impl World {
     }
 
     fn look_at_core(&mut self) {
-        let Some(settling) = &mut self.settling else {
+        let Some(settling) = &self.settling else {
             return;
         };
         let (core, until) = (settling.core.clone(), settling.until);
-        if !std::mem::replace(&mut settling.has_asked, true) {
-            let checker = self.clients.checker();
-            for _ in 0..2 {
-                self.ask(checker, Asked::Put, 0, 0);
-                self.ask(checker, Asked::Get, 0, 1);
+        let checker = self.clients.checker();
+        if self.clients.is_idle(checker) {
+            for (slot, asked) in self.unchecked(&core) {
+                // The first attempt goes to the node after `via`.
+                let before = core.partition_point(|other| *other < slot) + core.len() - 1;
+                self.ask(checker, asked, 0, before);
             }
-        }
-        if self.lacks_a_write() && self.clients.is_idle(self.clients.checker()) {
-            self.ask(self.clients.checker(), Asked::Put, 0, 0);
         }
         if !self.can_go_on(&core) {
             self.quorum_is_lost();
@@ -334,20 +329,35 @@ impl World {
         false
     }
 
-    /// Returns whether a thread hangs, and no write has succeeded since the healing.
-    fn lacks_a_write(&self) -> bool {
-        !self.clients.has_checker_written && !self.hanging().is_empty()
+    /// Returns whether a node outside the core leads. It may keep leading while it exchanges messages with a quorum,
+    /// and need not reach every node of the core. A leader with a hanging thread does reach them.
+    fn is_led_from_outside(&self, core: &[usize]) -> bool {
+        self.leader()
+            .is_some_and(|leader| !core.contains(&leader) && !self.hanging().contains(&leader))
+    }
+
+    /// Returns the operations that members of the core have yet to serve for the checker. If the leader is outside the
+    /// core, any one member is enough.
+    fn unchecked(&self, core: &[usize]) -> Vec<(usize, Asked)> {
+        let is_any_enough = self.is_led_from_outside(core);
+        let is_checked = |&(slot, asked): &(usize, Asked)| {
+            let mut checked = self.clients.checked.iter();
+            checked.any(|&(by, served)| served == asked && (by == slot || is_any_enough))
+        };
+        core.iter()
+            .filter(|&&slot| self.is_member(slot) && !self.observer.is_accused(slot))
+            .flat_map(|&slot| [(slot, Asked::Put), (slot, Asked::Get)])
+            .filter(|operation| !is_checked(operation))
+            .collect()
     }
 
     /// Returns the reason why the core is not at rest.
-    ///
-    /// A leader outside the core may keep leading while it exchanges messages with a quorum. It need not
-    /// reach every node of the core: only the answers to clients matter. A leader with a hanging thread does reach them.
     fn unrest(&self, core: &[usize]) -> Option<String> {
         let hanging = self.hanging();
-        if self.lacks_a_write() {
+        if let Some((slot, asked)) = self.unchecked(core).first() {
             return Some(format!(
-                "the healed core {core:?} accepts no write while a thread of {hanging:?} hangs"
+                "node{} of the healed core {core:?} serves no {asked:?}; threads hang on {hanging:?}",
+                slot + 1
             ));
         }
         if !self.clients.is_idle(self.clients.checker()) {
@@ -358,10 +368,7 @@ impl World {
         if let Some(wrong) = self.wrong_voters() {
             return Some(wrong);
         }
-        if self
-            .leader()
-            .is_some_and(|leader| !core.contains(&leader) && !hanging.contains(&leader))
-        {
+        if self.is_led_from_outside(core) {
             return None;
         }
         let decided = self.observer.decided_configuration();
@@ -392,6 +399,15 @@ impl World {
                     "node{} of the healed core {core:?} knows no leader ({:?})",
                     slot + 1,
                     raft.role()
+                ));
+            }
+            let status = process.node.status(self.machines[slot].clock.local(self.now));
+            let gate = process.node.gate();
+            if !(status.ready && gate == Gate::Open || self.observer.is_accused(slot)) {
+                return Some(format!(
+                    "node{} of the healed core {core:?} is not ready, or its gate is not open: {gate:?}, {:?}",
+                    slot + 1,
+                    status.not_ready_because
                 ));
             }
             states.push((store.applied(), store.state_hash()));
@@ -439,6 +455,12 @@ impl World {
         let leaders = rafts.filter(|(_, raft)| raft.role() == RoleName::Leader);
         leaders.max_by_key(|(_, raft)| raft.term()).map(|(slot, _)| slot)
     }
+}
+
+/// Returns the time for which the checker waits for an answer. The time-out of the other clients can be shorter than one sync.
+pub(super) fn checker_timeout_us(plan: &Plan) -> Micros {
+    let enough = 8 * (round_trip_us(plan) + applying_us(plan));
+    plan.workload.timeout_us.max(enough)
 }
 
 /// Returns the time to apply one entry if memory is full and every record must be looked up.

@@ -13,3 +13,10 @@ pub(super) fn answer_at_once(core: &Core, batch: &mut Vec<WaitingWrite>, out: &m
         out.answer(write.ticket, Response { header, outcome });
     }
 }
+
+/// Answers writes with an unknown outcome, without proposing them.
+pub(super) fn drop_all(core: &Core, batch: Vec<WaitingWrite>, out: &mut Outbox) {
+    for write in batch {
+        out.answer(write.ticket, core.unknown("it was dropped"));
+    }
+}
