@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, ClusterVersion, Command, Guard, KeySpan, LimitScope,
-    Password, Permission, PermissionKind, ROOT, RateLimit, decode_command, split_guard,
+    Answer, AuthAnswer, AuthCommand, AuthError, ClusterVersion, Command, Guard, Hold, KeySpan, LimitScope,
+    Password, Permission, PermissionKind, ROOT, RateLimit, Replay, decode_command, split_guard,
 };
 use raftkv_raft::{Entry, EntryKind};
 
@@ -300,6 +300,7 @@ impl Model {
                 | Command::Authors { .. }
                 | Command::KeepHistoryFrom { .. }
                 | Command::Scrub { .. }
+                | Command::Replay(Replay::Release(Hold::Members))
         );
         let guard = guard.unwrap_or(if is_of_leader { Guard::Node } else { Guard::Local });
         if !users.holds(&guard) {

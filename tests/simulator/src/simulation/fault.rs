@@ -106,7 +106,7 @@ impl FaultKind {
             // Gives clients time to reach a leader that has been deposed, and adds enough clients. Where
             // heartbeats are rare, they also reach it within one heartbeat round.
             FaultKind::LeaderCut => {
-                plan.raft.election_timeout_us *= rng.u64(1..=5);
+                plan.raft.election_timeout_us *= rng.u64(1..=if plan.is_short() { 1 } else { 5 });
                 if rng.bool() {
                     plan.raft.heartbeat_interval_us = plan.raft.election_timeout_us / 3;
                 }
@@ -181,15 +181,20 @@ impl FaultKind {
     }
 
     /// Draws one fault of this kind; `None` for continuous kinds.
-    pub(crate) fn draw(self, rng: &mut Rng, nodes: usize) -> Option<Action> {
+    pub(crate) fn draw(self, rng: &mut Rng, plan: &Plan) -> Option<Action> {
+        let nodes = plan.nodes;
+        let longest_us = plan.longest_fault_us.unwrap_or(u64::MAX);
+        let duration = |rng: &mut Rng, low: u64, high: u64| {
+            log_uniform(rng, low.min(longest_us / 8), high.min(longest_us))
+        };
         let node = rng.usize(..nodes);
         let remains = if rng.bool() {
             Remains::PageCache
         } else {
             Remains::Synced
         };
-        let down_us = log_uniform(rng, 1_000, 5_000_000);
-        let for_us = log_uniform(rng, 5_000, 8_000_000);
+        let down_us = duration(rng, 1_000, 5_000_000);
+        let for_us = duration(rng, 5_000, 8_000_000);
         let ends = |rng: &mut Rng| (any_nodes(rng, nodes), any_nodes(rng, nodes));
         let disk_error = |call, rng: &mut Rng| Action::DiskError {
             node,
@@ -232,7 +237,7 @@ impl FaultKind {
                 for_us,
             },
             FaultKind::ClusterPowerFailure => Action::PowerFailure {
-                down_us: log_uniform(rng, 1_000, 500_000),
+                down_us: duration(rng, 1_000, 500_000),
             },
             FaultKind::Pause => Action::Pause { node, for_us },
             FaultKind::ClockJump => Action::ClockJump {
@@ -268,7 +273,7 @@ impl FaultKind {
                 Action::SlowLink {
                     from,
                     to,
-                    by_us: log_uniform(rng, 1_000, 2_000_000),
+                    by_us: duration(rng, 1_000, 2_000_000),
                     for_us,
                 }
             }
@@ -280,7 +285,7 @@ impl FaultKind {
             FaultKind::DiskStall => Action::DiskStall { node, for_us },
             FaultKind::SlowDisk => Action::DiskSlow {
                 node,
-                by_us: log_uniform(rng, 1_000, 500_000),
+                by_us: duration(rng, 1_000, 500_000),
                 for_us,
             },
             FaultKind::FullDisk => Action::DiskFull {
@@ -309,7 +314,7 @@ impl FaultKind {
                 ];
                 Action::Leader {
                     fault: faults[rng.usize(..faults.len())],
-                    for_us: log_uniform(rng, 100_000, 4_000_000),
+                    for_us: duration(rng, 100_000, 4_000_000),
                 }
             }
             FaultKind::LeaderStall => {
@@ -320,7 +325,7 @@ impl FaultKind {
                 };
                 Action::Leader {
                     fault,
-                    for_us: log_uniform(rng, 100_000, 4_000_000),
+                    for_us: duration(rng, 100_000, 4_000_000),
                 }
             }
             FaultKind::Loss

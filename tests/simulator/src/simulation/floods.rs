@@ -6,9 +6,6 @@ use super::plan::{CALM_AFTER_US, Ending, Plan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, log_uniform, stream};
 
-/// One in this many seeds has a flood without faults, and another one a flood among faults.
-const EVERY: u64 = 32;
-
 /// A flood, and the cost of ranges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FloodPlan {
@@ -26,11 +23,8 @@ pub struct FloodPlan {
     pub is_timed: bool,
 }
 
-/// Returns the plan of a seed that has only a flood; `None` for other seeds.
-pub(super) fn plan_without_faults(seed: u64, profile: &Profile) -> Option<Plan> {
-    if !profile.has(Part::TimedFlood, seed % EVERY == 27) {
-        return None;
-    }
+/// Returns the plan of a run that has only a flood.
+pub(super) fn plan_without_faults(seed: u64) -> Plan {
     let rng = &mut stream(seed, Stream::Floods, 0);
     let mut plan = Plan::healthy(seed);
     let from_us = CALM_AFTER_US + 500_000;
@@ -46,18 +40,15 @@ pub(super) fn plan_without_faults(seed: u64, profile: &Profile) -> Option<Plan> 
         follower_slowness,
         is_timed: true,
     });
-    Some(plan)
+    plan
 }
 
-/// Adds a short flood to some plans with faults.
+/// Adds a short flood to one in 32 plans with faults.
 pub(super) fn draw_flood(plan: &mut Plan, profile: &Profile) {
-    if !profile.has(
-        Part::Flood,
-        plan.seed % EVERY == 11 && plan.ending != Ending::Calm,
-    ) {
+    let rng = &mut stream(plan.seed, Stream::Floods, 0);
+    if !profile.has(Part::Flood, rng.u32(..32) == 0 && plan.ending != Ending::Calm) {
         return;
     }
-    let rng = &mut stream(plan.seed, Stream::Floods, 0);
     let from_us = rng.u64(..plan.length_us / 2);
     plan.flood = Some(FloodPlan {
         from_us,

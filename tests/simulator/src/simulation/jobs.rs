@@ -24,6 +24,7 @@ pub struct JobPlan {
 /// Draws a reader of history and an archiver, each in one of three runs, and a replay in one of ten.
 pub(super) fn draw_jobs(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Jobs, u64::MAX);
+    let has_version_2 = plan.begins_with_version_2();
     let jobs = &mut plan.jobs;
     if profile.has(Part::History, rng.u32(..3) == 0) {
         jobs.history_pause_us = log_uniform(rng, 20_000, 300_000);
@@ -32,7 +33,7 @@ pub(super) fn draw_jobs(plan: &mut Plan, profile: &Profile) {
         jobs.archive_pause_us = log_uniform(rng, 40_000, 1_000_000);
     }
     // A replay needs cluster version 2 before the first write.
-    if profile.has(Part::Replay, rng.u32(..10) == 0 && plan.upgrade_pause_us == 0) {
+    if profile.has(Part::Replay, rng.u32(..10) == 0 && has_version_2) {
         jobs.replay_pause_us = log_uniform(rng, 5_000, 100_000);
         jobs.replay_until_us = plan.length_us / 100 * rng.u64(30..70);
         // A lease that only a change has named never expires, if the replay ends early.

@@ -1,7 +1,7 @@
 //! Coverage marks: situations that must occur in some runs, or the simulator tests less than it claims.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use raftkv_raft::simulation::names_in_sources;
@@ -129,67 +129,23 @@ pub const WAITING: &[(&str, &str)] = &[
     ),
 ];
 
-/// Marks of the simulator itself, for situations that only an observer of all nodes can recognise.
-const OWN: &[&str] = &[
-    "backup: one that was taken meanwhile was restored",
-    "hangs: a cluster had to come to rest beside a hanging thread",
-    "hangs: a thread continued after a hang",
-    "links: a message reached another machine than its address names",
-    "links: a stalled link delivered its messages after several elections",
-    "operators: two members exchanged their addresses",
-    "jobs: a diff was read in several pages",
-    "jobs: a lease of a replay ended with its last key",
-    "jobs: a listing of history continued at another node",
-    "jobs: a page of an archive began within a revision",
-    "jobs: a page of the changes of a range began within a revision",
-    "jobs: a replay was completed",
-    "jobs: a step of a replay arrived again after its revision",
-    "jobs: an archive derived the version of a put",
-    "jobs: an archive fell behind the retained history",
-    "jobs: an archive met the history of a recovered cluster",
-    "jobs: an archive received changed leases",
-    "jobs: an archive received changed users",
-    "jobs: history was trimmed between two pages",
-    "jobs: the changes of a range were read across the gap of a recovery",
-    "jobs: the history of a key was read in several pages",
-    "jobs: the parts of a replayed revision were applied under a later leader",
-    "operators: a change by public id had an unknown outcome",
-    "operators: a change by public id was refused for its reason",
-    "operators: a learner was promoted by its public id",
-    "operators: a node joined through a reservation",
-    "operators: the peer URLs of a member were updated",
-    "operators: a cluster was recovered that had lost what was decided",
-    "operators: a cluster was recovered whose log held what nobody had decided",
-    "operators: a node that a recovery left out ran beside the new cluster",
-    "operators: a machine joined a recovered cluster",
-    "operators: a removal was forced though no majority of the others ran",
-    "tenants: a lease ended under another leader than the one that granted it",
-    "tenants: a retry was answered by a later leader",
-    "tenants: a retry was answered by who had the first answer from a snapshot",
-    "tenants: a retry was answered by who started again meanwhile",
-    "upgrades: a member went back to the old build",
-    "damage: started without a state",
-    "snapshot: received as a difference",
-    "workers: a flush ended after a snapshot had replaced its store",
-    "workers: crash between two steps of a collection or migration",
-    "workers: crash between two steps of a flush",
-    "workers: crash between two steps of the history thread",
-    "workers: crash between two steps of the receipt of a snapshot",
-];
-
-/// Marks of the consensus core and the server, from their sources.
-static PLANTED: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
-    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server");
-    names_in_sources(&server, "mark").expect("the sources of this build")
+/// The marks in the sources of the server and of the simulator.
+static KNOWN: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let folders = ["../../server", "src"].map(|folder| Path::new(env!("CARGO_MANIFEST_DIR")).join(folder));
+    let read = |folder: &PathBuf| names_in_sources(folder, "mark").expect("the sources of this build");
+    folders.iter().flat_map(read).collect()
 });
+
+/// Returns the names of all marks.
+pub(super) fn known() -> impl Iterator<Item = &'static str> {
+    KNOWN.iter().map(String::as_str)
+}
 
 /// Returns all marks that the default seeds must reach.
 #[must_use]
 pub fn all() -> Vec<&'static str> {
-    let mut all: Vec<&str> = PLANTED.iter().map(String::as_str).collect();
-    all.extend(OWN);
-    all.retain(|mark| !WAITING.iter().any(|(waiting, _)| waiting == mark));
-    all
+    let is_waiting = |mark: &str| WAITING.iter().any(|(waiting, _)| *waiting == mark);
+    known().filter(|mark| !is_waiting(mark)).collect()
 }
 
 /// Returns the marks that were never reached.

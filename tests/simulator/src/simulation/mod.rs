@@ -30,6 +30,7 @@
 //! swarm.rs      scenario generated from a seed
 //! profile.rs    draws that are fixed, to aim runs at one situation
 //! fault.rs      kinds of faults
+//! strikes.rs    faults that wait for a coverage mark
 //! damage.rs     faults that damage a state
 //! stalls.rs     hanging workers, stalled links, exchanged addresses
 //! schedule.rs   timed steps of a run, as data
@@ -102,6 +103,7 @@ mod shrink;
 pub mod speed;
 mod stalls;
 mod stories;
+mod strikes;
 mod swarm;
 pub mod sweep;
 mod tenants;
@@ -124,5 +126,6 @@ pub use schedule::{
 pub use search::{Found, in_parallel, run_worlds, search, search_until};
 pub use shrink::shrink;
 pub use stories::run_story_of;
-pub use tenants::{Call, Strike, TenantPlan};
+pub use strikes::{Strike, Victim};
+pub use tenants::{Call, TenantPlan};
 pub use world::scripted::{Cluster, DirectoryCopy, Results, Rot, Script};

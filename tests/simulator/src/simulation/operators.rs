@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::{Ending, Plan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
-use super::schedule::{Action, LeaderFault, NodeSet, Remains, Step};
+use super::schedule::{Action, NodeSet, Remains, Step};
 
 /// Rates of the operations in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,8 +19,6 @@ pub struct OperatorPlan {
     pub changes_per_minute: u64,
     /// End of the operations, in microseconds.
     pub until_us: u64,
-    /// Percentage of operations that are followed by a fault of the leader.
-    pub strikes_percent: u64,
     /// Percentage of changes that are forced. A forced change does not check that a majority of live nodes
     /// remains.
     #[serde(default)]
@@ -143,6 +141,26 @@ fn unforced() -> Force {
 }
 
 impl Operation {
+    /// Draws the removal or the addition of a member.
+    pub(super) fn draw_change(rng: &mut Rng, nodes: usize) -> Operation {
+        let node = rng.usize(..nodes);
+        match rng.u32(..5) {
+            0..2 => Operation::Leave {
+                node,
+                force: Force::No,
+            },
+            _ => Operation::Enter {
+                node,
+                at: rng.usize(..nodes),
+                promotion: match rng.u32(..4) {
+                    0 => Promotion::Asked,
+                    _ => Promotion::CaughtUp,
+                },
+                force: Force::No,
+            },
+        }
+    }
+
     fn forced(self) -> Operation {
         match self {
             Operation::Leave { node, .. } => Operation::Leave {
@@ -168,20 +186,22 @@ impl Operation {
     }
 }
 
-/// Draws operators in one of three runs. Calm runs have none, because their only leader must stay.
+/// Draws operators in half of the runs. Calm runs have none, because their only leader must stay.
 pub(super) fn draw_operators(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Operators, u64::MAX);
-    if !profile.has(Part::Operators, rng.u32(..3) == 0 && plan.ending != Ending::Calm) {
+    if !profile.has(Part::Operators, rng.bool() && plan.ending != Ending::Calm) {
         return;
     }
+    // Each kind of operation should occur several times, even in a short run.
+    let least = if plan.is_short() { 60 } else { 0 };
+    let rate = |rng: &mut Rng, low: u64, high: u64| log_uniform(rng, low.max(least), high);
     let operators = &mut plan.operators;
-    operators.strikes_percent = [0, 10, 50][rng.usize(..3)];
     operators.until_us = plan.length_us / 100 * rng.u64(50..=100);
     if rng.u32(..4) != 0 {
-        operators.transfers_per_minute = log_uniform(rng, 4, 600);
+        operators.transfers_per_minute = rate(rng, 4, 600);
     }
     if rng.u32(..4) != 0 {
-        operators.changes_per_minute = log_uniform(rng, 15, 600);
+        operators.changes_per_minute = rate(rng, 15, 600);
         match rng.u32(..8) {
             0..3 => operators.spares = rng.usize(..plan.nodes),
             3 => {
@@ -193,14 +213,14 @@ pub(super) fn draw_operators(plan: &mut Plan, profile: &Profile) {
         operators.forced_percent = [0, 0, 20, 100][rng.usize(..4)];
     }
     if rng.u32(..3) == 0 {
-        operators.moves_per_minute = log_uniform(rng, 4, 120);
+        operators.moves_per_minute = rate(rng, 4, 120);
     }
     let rng = &mut stream(plan.seed, Stream::Roster, u64::MAX);
     if operators.changes_per_minute > 0 && rng.bool() {
-        operators.roster_calls_per_minute = log_uniform(rng, 100, 1_000);
+        operators.roster_calls_per_minute = rate(rng, 100, 1_000);
     }
     if rng.u32(..3) == 0 {
-        operators.placements_per_minute = log_uniform(rng, 10, 300);
+        operators.placements_per_minute = rate(rng, 10, 300);
     }
 }
 
@@ -250,44 +270,9 @@ pub(super) fn draw_operations(plan: &Plan) -> Vec<Step> {
     };
     let mut steps = repeat(plan, plan.operators.transfers_per_minute, rng, &transfer);
     let rng = &mut stream(plan.seed, Stream::Operators, 1);
-    let change = |rng: &mut Rng| {
-        let node = rng.usize(..nodes);
-        match rng.u32(..5) {
-            0..2 => Operation::Leave {
-                node,
-                force: Force::No,
-            },
-            _ => Operation::Enter {
-                node,
-                at: rng.usize(..nodes),
-                promotion: match rng.u32(..4) {
-                    0 => Promotion::Asked,
-                    _ => Promotion::CaughtUp,
-                },
-                force: Force::No,
-            },
-        }
-    };
-    let strikes = &mut stream(plan.seed, Stream::Operators, 3);
-    for transfer in steps.clone() {
-        steps.extend(strike_after(
-            &transfer,
-            DEAFENING,
-            plan.operators.strikes_percent,
-            strikes,
-        ));
-    }
+    let change = |rng: &mut Rng| Operation::draw_change(rng, nodes);
     let mut changes = repeat(plan, plan.operators.changes_per_minute, rng, &change);
     force_some(&mut changes, plan);
-    let rng = &mut stream(plan.seed, Stream::Operators, 2);
-    for change in &changes {
-        steps.extend(strike_after(
-            change,
-            STRIKING,
-            plan.operators.strikes_percent,
-            rng,
-        ));
-    }
     steps.extend(changes);
     let rng = &mut stream(plan.seed, Stream::Operators, 5);
     let moves = |rng: &mut Rng| Operation::Move {
@@ -325,26 +310,14 @@ fn draw_roster_calls(plan: &Plan) -> Vec<Step> {
             _ => RosterCall::Edit { draw: rng.u32(..) },
         })
     };
-    let mut steps = repeat(plan, plan.operators.roster_calls_per_minute, rng, &call);
-    // A fault after each of so many requests would leave no time with a leader.
-    let percent = plan.operators.strikes_percent / 5;
-    let strikes = steps
-        .iter()
-        .filter_map(|step| strike_after(step, STRIKING, percent, rng));
-    steps.extend(Vec::from_iter(strikes));
-    steps
+    repeat(plan, plan.operators.roster_calls_per_minute, rng, &call)
 }
 
 fn draw_placements(plan: &Plan) -> Vec<Step> {
     let rng = &mut stream(plan.seed, Stream::Operators, 8);
     let placement =
         |rng: &mut Rng| [Operation::Prefer, Operation::Voters][rng.usize(..2)](NodeSet(rng.u8(..)));
-    let mut steps = repeat(plan, plan.operators.placements_per_minute, rng, &placement);
-    let strikes = steps
-        .iter()
-        .filter_map(|step| strike_after(step, STRIKING, plan.operators.strikes_percent, rng));
-    steps.extend(Vec::from_iter(strikes));
-    steps
+    repeat(plan, plan.operators.placements_per_minute, rng, &placement)
 }
 
 fn force_some(changes: &mut [Step], plan: &Plan) {
@@ -358,32 +331,6 @@ fn force_some(changes: &mut [Step], plan: &Plan) {
         }
     }
 }
-
-/// Follows a change with a fault of the leader, because the moments in which a change is half done are short.
-fn strike_after(change: &Step, faults: &[LeaderFault], percent: u64, rng: &mut Rng) -> Option<Step> {
-    let fault = faults[rng.usize(..faults.len())];
-    let action = Action::Leader {
-        fault,
-        for_us: log_uniform(rng, 10_000, 3_000_000),
-    };
-    let at_us = change.at_us + log_uniform(rng, 100, 100_000);
-    (rng.u64(..100) < percent).then_some(Step { at_us, action })
-}
-
-/// Faults that leave a change of members half done.
-const STRIKING: &[LeaderFault] = &[
-    LeaderFault::Crash(Remains::Synced),
-    LeaderFault::Crash(Remains::PageCache),
-    LeaderFault::Isolated,
-    LeaderFault::Mute,
-];
-
-/// Faults that leave a leader unaware of its own leadership transfer.
-const DEAFENING: &[LeaderFault] = &[
-    LeaderFault::Deaf,
-    LeaderFault::Isolated,
-    LeaderFault::Crash(Remains::Synced),
-];
 
 /// Draws operations of one kind at random moments.
 fn repeat(plan: &Plan, per_minute: u64, rng: &mut Rng, draw: &dyn Fn(&mut Rng) -> Operation) -> Vec<Step> {

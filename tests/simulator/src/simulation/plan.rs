@@ -117,6 +117,9 @@ pub struct DiskPlan {
     pub segment_size_bytes: u64,
     /// Number of preallocated segments.
     pub spare_segments: usize,
+    /// Whether a rotting disk loses the end of its log or whole files, instead of a bit.
+    #[serde(default)]
+    pub loses_files: bool,
 }
 
 /// Memory of the state machine, the times of its flushes, and the retained history and log. Names are those
@@ -363,6 +366,9 @@ pub struct Plan {
     pub ending: Ending,
     /// Kinds of faults that can occur.
     pub kinds: Vec<FaultKind>,
+    /// In a short run, the longest duration of a fault, in microseconds.
+    #[serde(default)]
+    pub longest_fault_us: Option<u64>,
     /// Settings of the consensus core.
     pub raft: RaftPlan,
     /// Maximum number of requests waiting at a node.
@@ -417,6 +423,9 @@ pub struct Plan {
     /// Highest cluster version of the old build; `None`: the seed decides.
     #[serde(default)]
     pub old_version: Option<u8>,
+    /// The machine for whose place a second process keeps asking, if any.
+    #[serde(default)]
+    pub impostor_of: Option<usize>,
     /// Whether rare but legal behaviour is forced at named points of the code.
     pub buggify: bool,
     /// Range of a crash-point sweep, if this run belongs to one.
@@ -479,6 +488,7 @@ impl Plan {
             length_us: 30_000_000,
             ending: Ending::Calm,
             kinds: Vec::new(),
+            longest_fault_us: None,
             raft: RaftPlan {
                 heartbeat_interval_us: 50_000,
                 election_timeout_us: 300_000,
@@ -515,6 +525,7 @@ impl Plan {
                 jitter_us: 200,
                 segment_size_bytes: 64 << 10,
                 spare_segments: 1,
+                loses_files: false,
             },
             store: StorePlan {
                 memtables_bytes: 64 << 10,
@@ -542,6 +553,7 @@ impl Plan {
             busy: false,
             upgrade_pause_us: 0,
             old_version: None,
+            impostor_of: None,
             buggify: false,
             swept: None,
             crash_point: None,
@@ -554,6 +566,22 @@ impl Plan {
         let lie = [FaultKind::ClockJump, FaultKind::ClockRate, FaultKind::LeaderStall];
         let is_true = !self.kinds.iter().any(|kind| lie.contains(kind));
         is_true.then_some(self.clock_drift_ppm)
+    }
+
+    /// Returns whether this is one of the short runs with dense faults, which most seeds have.
+    pub(super) fn is_short(&self) -> bool {
+        self.longest_fault_us.is_some()
+    }
+
+    /// Returns the usual time that a write needs at most, in microseconds.
+    pub(super) fn round_us(&self) -> u64 {
+        let (network, disk) = (&self.network, &self.disk);
+        2 * (network.delay_us + 2 * network.jitter_us + self.gather_us) + disk.sync_us + 2 * disk.jitter_us
+    }
+
+    /// Returns whether every build knows cluster version 2, which brought users, imports and holds.
+    pub(super) fn begins_with_version_2(&self) -> bool {
+        self.upgrade_pause_us == 0 || self.old_version >= Some(2)
     }
 
     /// Returns the number of nodes that take part in the bootstrap.

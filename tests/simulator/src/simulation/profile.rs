@@ -33,7 +33,6 @@ pub struct Profile {
     pub(super) per_minute: Option<u64>,
     /// The optional parts of the run. All others are left out.
     with: Option<Vec<Part>>,
-    quarter: Option<Quarter>,
     /// Fields of the [`Plan`], which replace the drawn ones.
     plan: Option<Value>,
     /// Further steps.
@@ -56,31 +55,26 @@ pub(super) enum Part {
     Hang,
     History,
     Holder,
+    Holds,
+    Imports,
+    Impostor,
+    Limits,
     LongLease,
+    LostFiles,
     Operators,
     ReadOutages,
     Recovery,
     Replay,
     Scrubs,
+    Short,
     StalledLink,
+    Strikes,
     Tenants,
     TimedFlood,
     Upgrades,
+    Users,
     Visitors,
     Watchers,
-}
-
-/// The world takes these additions from the remainder of its seed.
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Quarter {
-    Plain = 0,
-    /// Tenants change users.
-    Users = 1,
-    /// A second process poses as a member, and tenants begin holds.
-    Impostor = 2,
-    /// Disks lose files instead of bits, and tenants import.
-    LostFiles = 3,
 }
 
 /// A step that can repeat.
@@ -137,9 +131,6 @@ impl Profile {
         if self.story.is_some() {
             return Ok(None);
         }
-        let seed = self
-            .quarter
-            .map_or(seed, |quarter| seed.wrapping_mul(4) + quarter as u64);
         let mut scenario = match &self.schedule {
             Some(file) => {
                 let saved = Scenario::load(&in_tests("schedules").join(file));

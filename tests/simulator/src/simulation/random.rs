@@ -37,6 +37,9 @@ pub(crate) enum Stream {
     Stalls = 59,
     Founding = 102,
     Profile = 103,
+    Shape = 110,
+    Strikes = 111,
+    Extras = 112,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

@@ -152,7 +152,7 @@ fn outcome(world: &World) -> Outcome {
     Outcome {
         trace_hash: world.trace.hash(),
         violations: world.observer.violations().to_vec(),
-        marks: take_marks(),
+        marks: world.strikes.marks.clone(),
         swept_disk_calls: world.crossed().disk_calls.clone(),
         statistics: Statistics {
             simulated_us: world.now(),

@@ -9,6 +9,7 @@ use thiserror::Error;
 
 use super::operators::Operation;
 use super::plan::Plan;
+use super::strikes::Strike;
 use super::tenants::Call;
 
 /// Set of nodes by slot, as a bit mask.
@@ -165,6 +166,8 @@ pub enum Action {
         via: usize,
         patience_us: u64,
     },
+    /// Another action waits for a coverage mark.
+    Strike(Strike),
     /// The process is killed and restarts later.
     Crash {
         node: usize,
@@ -272,11 +275,13 @@ impl Action {
         matches!(self, Action::Ask { .. } | Action::Call { .. })
     }
 
-    /// Returns the node that the action concerns, if it concerns a single node.
-    #[must_use]
-    pub fn node(&self) -> Option<usize> {
-        match *self {
-            Action::Crash { node, .. }
+    /// Returns the node that the action hits or asks, if that is a single node.
+    pub(super) fn target(&mut self) -> Option<&mut usize> {
+        match self {
+            Action::Ask { via: node, .. }
+            | Action::Call { via: node, .. }
+            | Action::Operate { via: node, .. }
+            | Action::Crash { node, .. }
             | Action::CrashAtEffect { node, .. }
             | Action::CrashInDisk { node, .. }
             | Action::Pause { node, .. }
@@ -293,10 +298,8 @@ impl Action {
             | Action::DamageState { node, .. }
             | Action::DamageCold { node }
             | Action::Wipe { node, .. } => Some(node),
-            Action::Hang { node, .. } => node,
-            Action::Ask { .. }
-            | Action::Call { .. }
-            | Action::Operate { .. }
+            Action::Hang { node, .. } => node.as_mut(),
+            Action::Strike(_)
             | Action::PowerFailure { .. }
             | Action::Leader { .. }
             | Action::Cut { .. }

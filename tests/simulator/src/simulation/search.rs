@@ -91,10 +91,14 @@ pub fn in_parallel<T>(
     });
 }
 
-/// Runs both worlds of a seed.
+/// Runs the schedule of a seed, and for some seeds a story.
 #[must_use]
 pub fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Outcome {
     let mut outcome = run(&Scenario::from_seed(seed), Options::with(mutant));
+    // A story costs as much as two short runs.
+    if !seed.is_multiple_of(16) {
+        return outcome;
+    }
     let story = run_story_of(seed, Options::with(mutant));
     outcome.violations.extend(story.violations);
     for (mark, count) in story.marks {

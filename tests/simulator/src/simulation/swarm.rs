@@ -2,6 +2,7 @@
 //! small.
 
 use fastrand::Rng;
+use raftkv_protocol::ClusterVersion;
 
 use super::damage::draw_damage;
 use super::fault::FaultKind;
@@ -13,6 +14,7 @@ use super::profile::{Part, Profile};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
 use super::schedule::{Action, Asked, Scenario, Step};
 use super::stalls::draw_stalls;
+use super::strikes::draw_strikes;
 use super::tenants;
 
 impl Scenario {
@@ -51,18 +53,30 @@ enum Style {
 impl Plan {
     /// Draws all options that the profile leaves open.
     pub(super) fn draw(seed: u64, profile: &Profile) -> Plan {
-        floods::plan_without_faults(seed, profile).unwrap_or_else(|| draw_plan(seed, profile))
+        // A long run costs about ten times as much as a short one, so the short ones get four fifths of the CPU time.
+        // Only the long ones have large clusters, long faults, and no faults at all.
+        let shape = stream(seed, Stream::Shape, 0).u32(..400);
+        match profile.has(Part::TimedFlood, shape == 0) {
+            true => floods::plan_without_faults(seed),
+            false => draw_plan(seed, profile, profile.has(Part::Short, shape > 12)),
+        }
     }
 }
 
-fn draw_plan(seed: u64, profile: &Profile) -> Plan {
+fn draw_plan(seed: u64, profile: &Profile, is_short: bool) -> Plan {
     let rng = &mut stream(seed, Stream::Plan, 0);
     let mut plan = Plan::healthy(seed);
     plan.nodes = [1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7][rng.usize(..12)];
     plan.length_us = log_uniform(rng, 3_000_000, 40_000_000);
+    if is_short {
+        plan.nodes = [1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 4, 5][rng.usize(..12)];
+        plan.length_us = rng.u64(2_000_000..4_500_000);
+        // The election timeout is not known yet.
+        plan.longest_fault_us = Some(u64::MAX);
+    }
     let style = match rng.u32(..20) {
-        0..2 => Style::Calm,
-        2..7 => Style::OneKind,
+        0..5 if !is_short => Style::Calm,
+        0..9 => Style::OneKind,
         _ => Style::Mix,
     };
     plan.kinds = match style {
@@ -70,9 +84,10 @@ fn draw_plan(seed: u64, profile: &Profile) -> Plan {
         Style::OneKind => vec![FaultKind::ALL[rng.usize(..FaultKind::ALL.len())]],
         Style::Mix => {
             let density = [0.1, 0.25, 0.5][rng.usize(..3)];
+            let first = FaultKind::ALL[rng.usize(..FaultKind::ALL.len())];
             FaultKind::ALL
                 .into_iter()
-                .filter(|_| chance(rng, density))
+                .filter(|kind| chance(rng, density) || *kind == first)
                 .collect()
         }
     };
@@ -91,6 +106,7 @@ fn draw_plan(seed: u64, profile: &Profile) -> Plan {
     for kind in plan.kinds.clone() {
         kind.tune(&mut plan, rng);
     }
+    plan.longest_fault_us = is_short.then_some(4 * plan.raft.election_timeout_us);
     draw_leases(&mut plan, rng);
     if profile.has(Part::Watchers, true) {
         draw_watches(&mut plan);
@@ -118,13 +134,18 @@ fn draw_plan(seed: u64, profile: &Profile) -> Plan {
 fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
     draw_accusation(plan, profile);
     operators::draw_operators(plan, profile);
+    draw_upgrades(plan, profile);
     tenants::draw_tenants(plan, profile);
     draw_backups(plan, profile);
-    draw_upgrades(plan, profile);
     jobs::draw_jobs(plan, profile);
     floods::draw_flood(plan, profile);
-    // These are the seeds in which tenants change users, too.
-    if profile.has(Part::Visitors, plan.upgrade_pause_us == 0 && plan.seed % 4 == 1) {
+    let extras = &mut stream(plan.seed, Stream::Extras, 1);
+    plan.disk.loses_files = profile.has(Part::LostFiles, extras.u32(..3) == 0);
+    plan.impostor_of = profile
+        .has(Part::Impostor, extras.u32(..6) == 0)
+        .then(|| extras.usize(..plan.nodes));
+    // Visitors have the rights that tenants give them.
+    if profile.has(Part::Visitors, plan.tenants.changes_users) {
         plan.visit_pause_us = log_uniform(&mut stream(plan.seed, Stream::Visitors, 1), 2_000, 20_000);
     }
     let is_busy = stream(plan.seed, Stream::Busy, 0).bool();
@@ -188,7 +209,8 @@ fn draw_cold_damage(plan: &Plan, profile: &Profile) -> Vec<Step> {
 fn draw_upgrades(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Upgrades, 0);
     if profile.has(Part::Upgrades, rng.u32(..4) == 0 && !plan.kinds.is_empty()) {
-        plan.upgrade_pause_us = log_uniform(rng, 200_000, 4_000_000);
+        plan.upgrade_pause_us = log_uniform(rng, 100_000, plan.length_us / 4);
+        plan.old_version = Some(rng.u8(1..ClusterVersion::HIGHEST.0));
     }
 }
 
@@ -334,23 +356,26 @@ fn draw_speeds(plan: &mut Plan, rng: &mut Rng) {
     plan.disk.sync_us = log_uniform(rng, 20, 5_000);
     plan.disk.jitter_us = log_uniform(rng, 20, 5_000);
     plan.gather_us = log_uniform(rng, 1, 3_000);
+    let is_short = plan.is_short();
+    // While a slow disk syncs, much can happen to its node.
+    if is_short && rng.bool() {
+        plan.disk.jitter_us = log_uniform(rng, 2_000, 20_000);
+    }
     let load = &mut plan.workload;
     load.clients = log_uniform(rng, 1, 40) as usize;
     load.comes_in_bursts = rng.bool();
     load.keys = log_uniform(rng, 1, 40) as u8;
-    load.operations_per_second = log_uniform(rng, 5, 200);
+    load.operations_per_second = log_uniform(rng, if is_short { 20 } else { 5 }, 200);
     load.value_bytes = log_uniform(rng, 1, 600) as usize;
-    load.timeout_us = log_uniform(rng, 200_000, 4_000_000);
+    load.timeout_us = log_uniform(rng, 200_000, if is_short { 1_000_000 } else { 4_000_000 });
 }
 
 /// Draws timeouts down to little more than the network and the disks need, so that elections collide.
 fn draw_timeouts(plan: &mut Plan, rng: &mut Rng, style: &Style) {
-    let (network, disk) = (&plan.network, &plan.disk);
-    let round_us =
-        2 * (network.delay_us + 2 * network.jitter_us + plan.gather_us) + disk.sync_us + 2 * disk.jitter_us;
+    let (round_us, is_short) = (plan.round_us(), plan.is_short());
     let raft = &mut plan.raft;
-    if !matches!(style, Style::Calm) && rng.bool() {
-        raft.heartbeat_interval_us = log_uniform(rng, 10_000, 100_000);
+    if !matches!(style, Style::Calm) && (rng.bool() || is_short) {
+        raft.heartbeat_interval_us = log_uniform(rng, 10_000, if is_short { 60_000 } else { 100_000 });
         raft.election_timeout_us = raft.heartbeat_interval_us * rng.u64(3..8);
         raft.reset_campaign_jitter_us = log_uniform(rng, 100, 50_000);
     }
@@ -371,6 +396,9 @@ fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
     jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));
     steps.extend(draw_stalls(plan, profile));
+    if profile.has(Part::Strikes, !plan.kinds.is_empty()) {
+        steps.extend(draw_strikes(plan));
+    }
     for (number, kind) in plan.kinds.iter().enumerate() {
         let rng = &mut stream(plan.seed, Stream::Faults, *kind as u64);
         let Some((least, most)) = kind.per_minute() else {
@@ -389,7 +417,7 @@ fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
         };
         let mut at_us = peace + exponential(rng, mean_us);
         while at_us < plan.length_us {
-            steps.extend(kind.draw(rng, plan.nodes).map(|action| Step { at_us, action }));
+            steps.extend(kind.draw(rng, plan).map(|action| Step { at_us, action }));
             at_us += exponential(rng, mean_us).max(1);
         }
     }
@@ -411,7 +439,7 @@ fn draw_operations(plan: &Plan) -> Vec<Step> {
         }
         let action = Action::Ask {
             client: rng.usize(..load.clients),
-            asked: draw_asked(rng),
+            asked: Asked::draw(rng),
             key: rng.u8(..load.keys),
             via: rng.usize(..plan.nodes),
         };
@@ -437,22 +465,24 @@ fn draw_listing(rng: &mut Rng) -> Asked {
     }
 }
 
-fn draw_asked(rng: &mut Rng) -> Asked {
-    match rng.u32(..100) {
-        0..29 => Asked::Put,
-        29..39 => Asked::Get,
-        39..49 => Asked::LeaseGet,
-        49..54 => draw_listing(rng),
-        54..64 => Asked::PutIf,
-        64..69 => Asked::PutAbsent,
-        69..77 => Asked::Delete,
-        77..82 => Asked::DeleteIf,
-        82..86 => Asked::StaleGet,
-        86..93 => Asked::PutTtl {
-            ttl_ms: log_uniform(rng, 1, 5_000),
-        },
-        93..95 => Asked::PutOverTtl,
-        95..97 => Asked::DeleteTtl,
-        _ => Asked::GetTtl,
+impl Asked {
+    pub(super) fn draw(rng: &mut Rng) -> Asked {
+        match rng.u32(..100) {
+            0..29 => Asked::Put,
+            29..39 => Asked::Get,
+            39..49 => Asked::LeaseGet,
+            49..54 => draw_listing(rng),
+            54..64 => Asked::PutIf,
+            64..69 => Asked::PutAbsent,
+            69..77 => Asked::Delete,
+            77..82 => Asked::DeleteIf,
+            82..86 => Asked::StaleGet,
+            86..93 => Asked::PutTtl {
+                ttl_ms: log_uniform(rng, 1, 5_000),
+            },
+            93..95 => Asked::PutOverTtl,
+            95..97 => Asked::DeleteTtl,
+            _ => Asked::GetTtl,
+        }
     }
 }

@@ -38,15 +38,18 @@ pub struct TenantPlan {
     /// lease late in its life, and then abandons it. So the end of that lease shows what the cluster remembers.
     #[serde(default)]
     pub holder_ttl_ms: u64,
-}
-
-/// Fault that follows the answer to a renewal at once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[allow(missing_docs)]
-pub enum Strike {
-    LeaderCrash,
-    PowerFailure,
+    /// Whether tenants change users and their rights. Many writes then fail.
+    #[serde(default)]
+    pub changes_users: bool,
+    /// Whether tenants change the rate limits.
+    #[serde(default)]
+    pub changes_limits: bool,
+    /// Whether tenants import keys, which ends the history that other checks need.
+    #[serde(default)]
+    pub imports: bool,
+    /// Whether tenants begin holds.
+    #[serde(default)]
+    pub holds: bool,
 }
 
 /// Request of a tenant.
@@ -89,9 +92,7 @@ pub enum Call {
     /// Renewal of all leases recently granted to the tenant.
     Renew,
     /// Like `Renew`, but the tenant then forgets its leases.
-    RenewLast {
-        strike: Option<Strike>,
-    },
+    RenewLast,
     Revoke,
     /// Read of a lease.
     Look,
@@ -115,9 +116,14 @@ pub(super) fn draw_tenants(plan: &mut Plan, profile: &Profile) {
     if !profile.has(Part::Tenants, rng.u32(..3) != 0) {
         return;
     }
+    let extras = &mut stream(plan.seed, Stream::Extras, 0);
+    let mut has = |part, is_possible| profile.has(part, extras.u32(..4) == 0 && is_possible);
+    let operators = &plan.operators;
+    let has_fixed_members =
+        operators.changes_per_minute + operators.placements_per_minute == 0 && operators.spares == 0;
     plan.tenants = TenantPlan {
         tenants: log_uniform(rng, 1, 12) as usize,
-        calls_per_second: log_uniform(rng, 3, 60),
+        calls_per_second: log_uniform(rng, if plan.is_short() { 15 } else { 3 }, 60),
         keys: log_uniform(rng, 1, 12) as u8,
         timeout_us: log_uniform(rng, 20_000, 2_000_000),
         attempts: log_uniform(rng, 1, 20) as u32,
@@ -125,11 +131,19 @@ pub(super) fn draw_tenants(plan: &mut Plan, profile: &Profile) {
         session_ttl_ms: log_uniform(rng, 100, 20_000),
         lease_percent: rng.u32(..60),
         must_end: rng.u32(..4) == 0,
-        holder_ttl_ms: rng.u64(500..4_000),
+        holder_ttl_ms: rng.u64(500..if plan.is_short() { 1_500 } else { 4_000 }),
+        changes_users: has(Part::Users, plan.begins_with_version_2()),
+        changes_limits: has(Part::Limits, true),
+        imports: has(Part::Imports, plan.begins_with_version_2()),
+        // The leader releases a hold at once, unless a learner is missing.
+        holds: has(Part::Holds, plan.begins_with_version_2() && has_fixed_members),
     };
     if !profile.has(Part::Holder, rng.bool()) {
         plan.tenants.holder_ttl_ms = 0;
-    } else if profile.has(Part::LongLease, rng.u32(..16) == 0 && plan.ending != Ending::Calm) {
+    } else if profile.has(
+        Part::LongLease,
+        rng.u32(..8) == 0 && plan.ending != Ending::Calm && !plan.is_short(),
+    ) {
         // A light load keeps the cost of the long run low.
         plan.tenants.holder_ttl_ms = REACH_MS + rng.u64(..15_000);
         plan.length_us = 1_000 * plan.tenants.holder_ttl_ms + 5_000_000;
@@ -169,11 +183,9 @@ fn draw_holds(plan: &Plan) -> Vec<Step> {
     let rng = &mut stream(plan.seed, Stream::Tenants, 2);
     let (mut steps, mut at_us) = (Vec::new(), 1_000_000);
     while ttl_ms > 0 && at_us + 1_000 * ttl_ms < plan.length_us {
-        let strike = [None, Some(Strike::LeaderCrash), Some(Strike::PowerFailure)][rng.usize(..3)];
-        let strike = strike.filter(|_| !plan.kinds.is_empty());
         let renewed_us = at_us + ttl_ms * rng.u64(800..980);
         let grant = Call::Grant { ttl_ms, id: None };
-        for (at_us, call) in [(at_us, grant), (renewed_us, Call::RenewLast { strike })] {
+        for (at_us, call) in [(at_us, grant), (renewed_us, Call::RenewLast)] {
             let via = rng.usize(..plan.nodes);
             let action = Action::Call { tenant, call, via };
             steps.push(Step { at_us, action });

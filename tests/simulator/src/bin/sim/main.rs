@@ -70,6 +70,9 @@ struct Arguments {
     /// End `--seeds` or `--mutants` after this time.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: Option<u32>,
+    /// End `--seeds` when so many seeds have failed.
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..))]
+    failures: u16,
     /// Test one in this many crashes of a sweep.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     stride: u16,

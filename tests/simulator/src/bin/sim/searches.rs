@@ -15,9 +15,6 @@ use crate::Arguments;
 const LEAST_SEEDS: u64 = 2_500;
 const MOST_SEEDS: u64 = 5_000;
 
-/// A search ends when so many seeds have failed.
-const MOST_FAILURES: usize = 10;
-
 fn options(arguments: &Arguments) -> Options {
     let output = || Box::new(BufWriter::new(std::io::stdout())) as Box<dyn Write>;
     Options {
@@ -114,7 +111,7 @@ fn search(
         if is_watched {
             eprint!("{} runs, {} failed\r", found.runs, found.failures.len());
         }
-        found.failures.len() >= MOST_FAILURES || is_enough(found)
+        found.failures.len() >= arguments.failures.into() || is_enough(found)
     };
     let found = search_until(seeds, arguments.jobs, &is_enough, run);
     summarize(&found);
@@ -132,7 +129,7 @@ fn search(
 fn summarize(found: &Found) {
     let total = &found.total;
     println!(
-        "{} runs, {:.1} simulated hours in {:.0} CPU seconds; {} elections, {} entries committed",
+        "{} runs, {:.1} simulated hours in {:.1} CPU seconds; {} elections, {} entries committed",
         found.runs,
         total.simulated_us as f64 / 3.6e9,
         found.cpu_seconds,

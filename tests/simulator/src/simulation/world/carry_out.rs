@@ -13,6 +13,7 @@ use super::clients::Reply;
 use super::damage::RepairStep;
 use super::machine::Waiting;
 use super::space::writes_put_after;
+use super::strikes::mark_step;
 use super::watch_threads::Order;
 use super::watchers::Received;
 use super::wire::{answer_words, describe, fingerprint};
@@ -135,6 +136,7 @@ impl World {
         };
         if self.script.is_none() {
             self.check_builds(id.slot, &effect);
+            mark_step(&effect);
         }
         match effect {
             Output::Send { to, message } | Output::SendBulk { to, message } => {

@@ -17,32 +17,36 @@ const SLOW_CLOCK_PPM: u64 = 400_000;
 
 impl World {
     pub(super) fn step(&mut self, number: usize) {
-        // Scheduled faults after the end of the fault period are skipped.
-        let is_asked = self.scenario.steps[number].action.is_asked();
-        if self.settling.is_some() && !is_asked {
-            return;
+        match self.scenario.steps[number].action.clone() {
+            Action::Strike(strike) => self.strikes.wait(number, strike),
+            action => self.perform(number, action, self.leader().unwrap_or(0)),
         }
-        let step = self.scenario.steps[number].clone();
-        if !is_asked {
+    }
+
+    /// Performs the action of a step. A fault of the leader hits `victim`.
+    pub(super) fn perform(&mut self, number: usize, mut action: Action, victim: usize) {
+        // Scheduled faults after the end of the fault period are skipped.
+        if !action.is_asked() {
+            if self.settling.is_some() || action.target().is_some_and(|node| *node >= self.machines.len()) {
+                return;
+            }
             self.trace
                 .note(self.now, None, Traced::Step, [number as u64, 0], || {
-                    format!("{:?}", step.action)
+                    format!("{action:?}")
                 });
         }
-        let action = self.aimed(step.action);
+        let action = self.aimed(action, victim);
         if let Some(for_us) = self.begin(&action) {
             self.lasting.insert(number, action);
             self.queue.push(self.now + for_us, Happening::StepEnds(number));
         }
     }
 
-    /// Replaces a fault of the leader by one of the node that leads now, or of the first node if there is no
-    /// leader.
-    fn aimed(&mut self, action: Action) -> Action {
+    /// Replaces a fault of the leader by one of this node.
+    fn aimed(&mut self, action: Action, node: usize) -> Action {
         let Action::Leader { fault, for_us } = action else {
             return action;
         };
-        let node = self.leader().unwrap_or(0);
         let (one, others) = self.halves(NodeSet::one(node), NodeSet(0));
         match fault {
             LeaderFault::Crash(remains) => Action::Crash {
@@ -164,9 +168,6 @@ impl World {
 
     /// Starts an action, and returns its duration if its end needs an action, too.
     fn begin(&mut self, action: &Action) -> Option<Micros> {
-        if action.node().is_some_and(|node| node >= self.machines.len()) {
-            return None;
-        }
         match *action {
             Action::Ask {
                 client,
@@ -271,8 +272,8 @@ impl World {
                 return (node.max(other) < self.machines.len()).then_some(for_us);
             }
             Action::Hang { node, thread } => self.hang(node.or(self.leader()).unwrap_or(0), thread),
-            // `aimed` has already replaced this action.
-            Action::Leader { .. } => {}
+            // These actions have been replaced by now.
+            Action::Leader { .. } | Action::Strike(_) => {}
             Action::CrashInFlush { .. }
             | Action::LowSpace { .. }
             | Action::DiskStall { .. }

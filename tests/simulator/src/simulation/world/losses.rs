@@ -1,4 +1,4 @@
-//! Disks that lose the end of the log, or all files but the identity (R98). In a quarter of the runs they take the
+//! Disks that lose the end of the log, or all files but the identity (R98). In some runs they take the
 //! place of flipped bits, whose fault budget they share.
 
 use raftkv_core::disk::{Disk, DiskFile};
@@ -14,7 +14,7 @@ const IDENTITY: &str = "identity";
 impl World {
     /// Stops a node and takes files from it. Returns whether this run has that fault.
     pub(super) fn lose_files(&mut self, slot: usize) -> bool {
-        if self.scenario.plan.seed % 4 != 3 {
+        if !self.scenario.plan.disk.loses_files {
             return false;
         }
         self.kill(slot, Remains::Synced, REFIT_US);

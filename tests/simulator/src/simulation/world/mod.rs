@@ -32,6 +32,7 @@
 //! recovery.rs       recovery after the loss of a majority
 //! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
+//! strikes.rs        faults that wait for a coverage mark
 //! hangs.rs          threads that hang for good
 //! cold_damage.rs    damaged history and log, which a node gives up
 //! damage.rs         damaged states and their repair
@@ -74,6 +75,7 @@ mod space;
 mod starts;
 mod storage;
 mod store;
+mod strikes;
 mod tenants;
 mod upgrades;
 mod visitors;
@@ -104,6 +106,7 @@ use self::scripted::Script;
 use self::settle::Settling;
 
 use self::store::StoreStep;
+use self::strikes::Strikes;
 use self::tenants::{TenantStep, Tenants};
 use self::upgrades::Upgrades;
 use self::visitors::{VisitStep, Visitors};
@@ -145,6 +148,11 @@ enum Happening {
     Step(usize),
     /// A scheduled fault with a duration ends.
     StepEnds(usize),
+    /// The strike of this step begins, because its mark was passed.
+    Strike {
+        number: usize,
+        passer: Option<usize>,
+    },
     /// A process is polled.
     Poll(ProcessId),
     /// The deadline that a process set is reached.
@@ -295,6 +303,7 @@ impl Happening {
             Happening::Job(step) => step.needs_running(),
             Happening::Step(_)
             | Happening::StepEnds(_)
+            | Happening::Strike { .. }
             | Happening::LagGoesMute { .. }
             | Happening::LagEnds { .. }
             | Happening::StallEnds { .. }
@@ -338,6 +347,7 @@ pub(crate) struct World {
     operators: Operators,
     pub(crate) observer: Observer,
     pub(crate) trace: Trace,
+    pub(crate) strikes: Strikes,
     /// Number of effects carried out by all nodes together.
     effects: u64,
     crossed: Crossed,
@@ -395,6 +405,7 @@ impl World {
                 Timekeeping::of(&scenario),
             ),
             trace: Trace::new(out),
+            strikes: Strikes::default(),
             effects: 0,
             crossed: Crossed::default(),
             lasting: BTreeMap::new(),
@@ -467,13 +478,22 @@ impl World {
             let what = format!("more than {MOST_EVENTS} events in one run: messages multiply without end");
             self.observer.violate("I19", None, what);
         }
+        let passer = match happening {
+            Happening::Start { slot, .. } => Some(slot),
+            _ => happening.needs_running(),
+        };
         self.happen(happening);
+        // A script reads the marks itself.
+        if self.script.is_none() {
+            self.pass_marks(passer);
+        }
     }
 
     fn happen(&mut self, happening: Happening) {
         match happening {
             Happening::Step(number) => self.step(number),
             Happening::StepEnds(number) => self.step_ends(number),
+            Happening::Strike { number, passer } => self.strike(number, passer),
             Happening::Poll(process) => self.poll(process),
             Happening::Timer(process) => self.timer(process),
             Happening::Late(process, input) => self.deliver(process, *input),

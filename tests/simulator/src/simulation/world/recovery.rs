@@ -220,6 +220,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
     match happening {
         Happening::Step(_)
         | Happening::StepEnds(_)
+        | Happening::Strike { .. }
         | Happening::Message { .. }
         | Happening::LagGoesMute { .. }
         | Happening::LagEnds { .. }

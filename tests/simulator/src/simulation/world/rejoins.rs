@@ -58,10 +58,10 @@ impl World {
             || is_rejoin && self.machines[to].is_left_out
     }
 
-    /// Starts a second process in a quarter of the runs.
+    /// Arranges the next request of the second process, if the run has one.
     pub(super) fn arrange_impostor(&mut self) {
         let plan = &self.scenario.plan;
-        if plan.seed % 4 == 2 && self.now + POSE_INTERVAL_US < plan.length_us {
+        if plan.impostor_of.is_some() && self.now + POSE_INTERVAL_US < plan.length_us {
             self.queue.push(self.now + POSE_INTERVAL_US, Happening::Pose);
         }
     }
@@ -71,7 +71,7 @@ impl World {
     pub(super) fn pose_as_member(&mut self) {
         self.arrange_impostor();
         let plan = &self.scenario.plan;
-        let victim = (plan.seed / 4) as usize % self.machines.len();
+        let victim = plan.impostor_of.unwrap_or(0) % self.machines.len();
         let Some(leader) = self.leader().map(|slot| &self.machines[slot]) else {
             return;
         };

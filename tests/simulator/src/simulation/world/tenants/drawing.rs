@@ -24,23 +24,20 @@ impl World {
             leases: &this.leases,
         };
         let session = this.session.as_ref().map(|session| session.id);
-        // An import needs cluster version 2. Most runs have none, because it ends the history that they check.
         let plan = &self.scenario.plan;
-        let may_import = plan.upgrade_pause_us == 0 && plan.seed % 4 == 3;
-        // Users need it as well. Writes under changing rights often fail, so most runs have none.
-        let has_users = plan.upgrade_pause_us == 0 && plan.seed % 4 == 1;
-        let has_fixed_members = plan.operators.changes_per_minute + plan.operators.placements_per_minute == 0
-            && plan.operators.spares == 0;
-        // A hold needs version 2 too. The leader releases it at once, unless a learner is missing, as after a recovery.
-        let has_holds = plan.upgrade_pause_us == 0 && plan.seed % 4 == 2 && has_fixed_members;
+        let may_import = plan.tenants.imports;
         let command = match call {
-            Call::Transact { draw } if has_holds && draw % 3 == 0 && !self.scenario.has_recovery() => {
+            Call::Transact { draw }
+                if plan.tenants.holds && draw % 3 == 0 && !self.scenario.has_recovery() =>
+            {
                 checked(&Command::Replay(Replay::Hold(Hold::Members)))
             }
             // Before the raise to version 3, a change of limits must have no effect.
-            Call::Transact { draw } if plan.seed % 8 < 2 && draw % 7 == 0 => users::change_limit(draw),
-            Call::Transact { draw } if has_users && draw % 3 > 0 => users::change(draw),
-            Call::Transact { draw } => material.transact(draw, may_import, plan.upgrade_pause_us == 0),
+            Call::Transact { draw } if plan.tenants.changes_limits && draw % 7 == 0 => {
+                users::change_limit(draw)
+            }
+            Call::Transact { draw } if plan.tenants.changes_users && draw % 3 > 0 => users::change(draw),
+            Call::Transact { draw } => material.transact(draw, may_import, plan.begins_with_version_2()),
             Call::Increment { key } => material.increment(key),
             Call::Put { key } => material.put(key),
             Call::Delete { key } => material.delete(key),
@@ -55,7 +52,7 @@ impl World {
                 }),
                 ttl_ms,
             }),
-            Call::Renew | Call::RenewLast { .. } => material.renew()?,
+            Call::Renew | Call::RenewLast => material.renew()?,
             Call::Revoke => checked(&Command::RevokeLease { id: lease? }),
             // Servers choose such session ids for clients with limited permissions.
             Call::OpenSession { ttl_ms } if tenant % 2 == 1 => {

@@ -22,6 +22,7 @@ use raftkv_protocol::{
     Answer, ErrorCode, LeaseId, LeaseQuery, Once, Request, Response, SessionId, decode_command,
 };
 use raftkv_raft::Stamp;
+use raftkv_raft::simulation::mark;
 
 use super::clients::Reply;
 use super::machine::Waiting;
@@ -29,8 +30,8 @@ use super::{Attempt, Happening, Micros, World};
 use crate::simulation::observer::{Floor, Invocation, ProposalId, is_outcome};
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, chance_ppm, exponential, stream};
-use crate::simulation::schedule::{Asked, Remains};
-use crate::simulation::tenants::{Call, Strike, TenantPlan};
+use crate::simulation::schedule::Asked;
+use crate::simulation::tenants::{Call, TenantPlan};
 use crate::simulation::trace::Traced;
 
 /// First attempt number of tenants. Other clients use lower ones.
@@ -330,7 +331,7 @@ impl World {
         match (&sent.request, sent.proposal()) {
             (_, Some(proposal)) if needs_raise => self.observer.proposal_failed(proposal),
             (Request::Write(command), Some(proposal))
-                if matches!(sent.call, Call::Renew | Call::RenewLast { .. }) && command.once().is_none() =>
+                if matches!(sent.call, Call::Renew | Call::RenewLast) && command.once().is_none() =>
             {
                 let ids = decode_command(command.encoded())
                     .expect("it was checked")
@@ -379,25 +380,13 @@ impl World {
                     outstanding: BTreeSet::new(),
                 });
             }
-            (Ok(_), Call::RenewLast { strike }) => {
+            (Ok(_), Call::RenewLast) => {
+                mark("step: the last renewal of a lease is answered");
                 this.leases.clear();
-                if let Some(strike) = strike.filter(|_| self.settling.is_none()) {
-                    self.strike_after_renewal(strike);
-                }
             }
             (Ok(Answer::SessionDone), Call::CloseSession) => this.session = None,
             (Err(failure), _) if failure.code == ErrorCode::SessionExpired => this.session = None,
             _ => {}
-        }
-    }
-
-    fn strike_after_renewal(&mut self, strike: Strike) {
-        let (slots, down_us) = match strike {
-            Strike::LeaderCrash => (Vec::from_iter(self.leader()), 800_000),
-            Strike::PowerFailure => (Vec::from_iter(0..self.machines.len()), 10_000),
-        };
-        for slot in slots {
-            self.kill(slot, Remains::Synced, down_us);
         }
     }
 
