@@ -1,11 +1,8 @@
-//! The names of all planted bugs, and a blind search that measures how often the usual runs find each.
-
-use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+//! The names of all planted bugs, and a blind search that measures how soon the usual runs find each.
 
 use raftkv_raft::simulation as core;
 
-use super::search::{in_parallel, run_worlds};
+use super::search::run_worlds;
 use super::speed::thread_cpu_seconds;
 
 /// Returns name and description of all planted bugs.
@@ -34,57 +31,24 @@ pub fn named(name: &str) -> Result<&'static str, String> {
     found.map(|(name, _)| name).ok_or_else(missing)
 }
 
-/// The blind search for a bug ends when so many seeds have found it, which leaves the time to the rare ones.
-const ENOUGH_FINDS: usize = 3;
-
-/// State of the blind search for one planted bug.
-#[derive(Clone, Debug, Default)]
+/// Result of the blind search for one bug.
+#[derive(Clone, Copy, Debug)]
 pub struct Hunt {
-    /// Name of the bug.
-    pub name: &'static str,
-    /// Number of seeds tried.
-    pub runs: u64,
-    /// CPU time used, in seconds.
+    /// CPU time until the first violation, or until the search gave up, in seconds.
     pub cpu_seconds: f64,
-    /// The seeds that fail only with the bug, and their broken invariants.
-    pub finds: Vec<(u64, &'static str)>,
-    /// The seeds that also fail without it.
-    pub faults: Vec<u64>,
+    /// The seed that failed, and its broken invariant.
+    pub find: Option<(u64, &'static str)>,
 }
 
-/// Searches these seeds for each of the bugs in turn, until `is_over` or until all are found often enough.
+/// Runs the usual seeds with a planted bug, until one fails or the CPU time is used up.
 #[must_use]
-pub fn hunt(
-    names: &[&'static str],
-    seeds: Range<u64>,
-    jobs: usize,
-    is_over: &(dyn Fn() -> bool + Sync),
-) -> Vec<Hunt> {
-    let begin = |&name| Hunt {
-        name,
-        ..Hunt::default()
-    };
-    let hunts = Mutex::new(Vec::from_iter(names.iter().map(begin)));
-    let lock = || hunts.lock().unwrap_or_else(PoisonError::into_inner);
-    let turns = std::iter::from_fn(|| {
-        let mut hunts = lock();
-        let is_open = |hunt: &Hunt| hunt.finds.len() < ENOUGH_FINDS && seeds.start + hunt.runs < seeds.end;
-        let open = hunts.iter_mut().enumerate().filter(|(_, hunt)| is_open(hunt));
-        let (place, hunt) = open.min_by_key(|(_, hunt)| hunt.runs).filter(|_| !is_over())?;
-        hunt.runs += 1;
-        Some((place, seeds.start + hunt.runs - 1))
-    });
-    let name = |&(place, seed): &(usize, u64)| format!("seed {seed} with {}", names[place]);
-    in_parallel(turns, jobs, name, |(place, seed)| {
-        let before = thread_cpu_seconds();
-        let broken = run_worlds(seed, Some(names[place])).broken();
-        let is_fault = broken.is_some() && run_worlds(seed, None).broken().is_some();
-        let hunt = &mut lock()[place];
-        hunt.cpu_seconds += thread_cpu_seconds() - before;
-        match is_fault {
-            true => hunt.faults.push(seed),
-            false => hunt.finds.extend(broken.map(|invariant| (seed, invariant))),
-        }
-    });
-    hunts.into_inner().unwrap_or_else(PoisonError::into_inner)
+pub fn hunt(name: &'static str, first_seed: u64, most_seconds: f64) -> Hunt {
+    let start = thread_cpu_seconds();
+    let used = || thread_cpu_seconds() - start;
+    let mut seeds = (first_seed..).take_while(|_| used() < most_seconds);
+    let find = seeds.find_map(|seed| Some((seed, run_worlds(seed, Some(name)).broken()?)));
+    Hunt {
+        cpu_seconds: used().min(most_seconds),
+        find,
+    }
 }

@@ -25,7 +25,7 @@ pub struct Found {
     pub cpu_seconds: f64,
     /// Sums of the statistics of all runs.
     pub total: Statistics,
-    /// Sums of the coverage marks of all runs.
+    /// Number of runs that have reached each coverage mark.
     pub marks: BTreeMap<&'static str, u64>,
     /// Failing seeds with their outcomes, ascending.
     pub failures: Vec<(u64, Outcome)>,
@@ -122,8 +122,8 @@ impl Found {
         total.failed += one.failed;
         total.unknown += one.unknown;
         total.quorums_lost += one.quorums_lost;
-        for (mark, count) in &outcome.marks {
-            *self.marks.entry(mark).or_default() += count;
+        for mark in outcome.marks.keys() {
+            *self.marks.entry(mark).or_default() += 1;
         }
         if !outcome.violations.is_empty() {
             self.failures.push((seed, outcome));

@@ -31,7 +31,7 @@ struct Arguments {
     /// Run the profile of each planted bug with so many seeds; fails if one finds its bug too rarely.
     #[arg(long, group = "what", value_name = "SEEDS", value_parser = clap::value_parser!(u64).range(1..1 << 32))]
     rates: Option<u64>,
-    /// Search blindly for the planted bugs, and report how often each is found.
+    /// Search blindly for the planted bugs, and report how soon each is found.
     #[arg(long, group = "what")]
     mutants: bool,
     /// Run seeds until every required situation has occurred; fails if one never does.
@@ -58,7 +58,8 @@ struct Arguments {
     /// Aim `--seed` or `--seeds` with a profile of tests/planted/profiles.toml.
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
-    /// Take only the sweeps, the planted bugs or the lines of their table that contain this text.
+    /// Take only the sweeps, the planted bugs or the lines of their table that contain this text. `--mutants`
+    /// takes several texts, separated by commas.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     only: String,
     /// Another table of planted bugs than tests/planted/bugs.txt, to try profiles.
@@ -67,7 +68,7 @@ struct Arguments {
     /// First seed of the searches for planted bugs. It also selects the crashes of a sweep with `--stride`.
     #[arg(long, value_name = "SEED", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..1 << 60))]
     first_seed: u64,
-    /// End `--seeds` or `--mutants` after this time.
+    /// End `--seeds` or `--marks` after this time, or the search of `--mutants` for one bug after this CPU time.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: Option<u32>,
     /// End `--seeds` when so many seeds have failed.

@@ -1,15 +1,16 @@
 //! Commands that check the checks, with planted bugs.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::channel;
 
 use raftkv_simulator::simulation::reproducers::{self, LEAST_RATE, Reproducer, Row};
 use raftkv_simulator::simulation::speed::thread_cpu_seconds;
-use raftkv_simulator::simulation::{in_parallel, mutants};
+use raftkv_simulator::simulation::{in_parallel, mutants, run_worlds};
 
 use crate::Arguments;
 
-/// The blind search for one bug ends after so many seeds.
-const MOST_BLIND_SEEDS: u64 = 4_000;
+/// CPU time of the blind search for one bug, unless `--seconds` gives another.
+const BLIND_SECONDS: u32 = 90;
 
 /// Returns the selected rows of the kinds that `is_wanted` accepts.
 fn rows(arguments: &Arguments, is_wanted: fn(&Reproducer) -> bool) -> Result<Vec<Row>, String> {
@@ -65,34 +66,39 @@ pub(crate) fn measure_rates(seeds: u64, arguments: &Arguments) -> Result<bool, S
     }))
 }
 
-/// A rate is no verdict, so only a seed that fails without any planted bug is a failure.
+/// A miss is no verdict, so only a seed that fails without any planted bug is a failure.
 pub(crate) fn hunt(arguments: &Arguments) -> Result<bool, String> {
     let names = mutants::known().into_iter().map(|(name, _)| name);
-    let names = Vec::from_iter(names.filter(|name| name.contains(&arguments.only)));
+    let names =
+        Vec::from_iter(names.filter(|name| arguments.only.split(',').any(|part| name.contains(part))));
     if names.is_empty() {
         return Err(format!("no planted bug has {:?} in its name", arguments.only));
     }
-    let seeds = arguments.first_seed..arguments.first_seed + MOST_BLIND_SEEDS;
-    let hunts = mutants::hunt(&names, seeds, arguments.jobs, &arguments.timer());
+    let most_seconds = arguments.seconds.unwrap_or(BLIND_SECONDS).into();
+    let (results, hunts) = channel();
+    in_parallel(names.into_iter(), arguments.jobs, ToString::to_string, |name| {
+        let hunt = mutants::hunt(name, arguments.first_seed, most_seconds);
+        let is_fault = hunt
+            .find
+            .is_some_and(|(seed, _)| run_worlds(seed, None).broken().is_some());
+        let result = match hunt.find {
+            Some((seed, _)) if is_fault => {
+                format!("FAILED without the bug too: cargo sim --seed {seed} --trace")
+            }
+            Some((seed, invariant)) => format!("{invariant}, seed {seed}"),
+            None => "not found".to_owned(),
+        };
+        println!("{name:<52} {:>6.1} s  {result}", hunt.cpu_seconds);
+        results.send((hunt, is_fault)).expect("the receiver lives");
+    });
+    let hunts = Vec::from_iter(hunts.try_iter());
+    let found = hunts.iter().filter(|(hunt, _)| hunt.find.is_some()).count();
+    // The clock of CPU time may not have moved during the first run.
+    let logarithms = hunts.iter().map(|(hunt, _)| hunt.cpu_seconds.max(0.01).ln());
+    let mean = (logarithms.sum::<f64>() / hunts.len() as f64).exp();
     println!(
-        "{:<48} {:>5} {:>6} {:>8}  first find",
-        "planted bug", "finds", "seeds", "CPU s"
+        "{found} of {} planted bugs were found blindly; the geometric mean of the times is {mean:.2} s",
+        hunts.len()
     );
-    for hunt in &hunts {
-        let first = hunt.finds.first();
-        let first = first.map_or(String::new(), |(seed, invariant)| {
-            format!("{invariant}, seed {seed}")
-        });
-        let (name, finds) = (hunt.name, hunt.finds.len());
-        println!(
-            "{name:<48} {finds:>5} {:>6} {:>8.1}  {first}",
-            hunt.runs, hunt.cpu_seconds
-        );
-        for seed in &hunt.faults {
-            println!("FAILED  a seed fails without any planted bug: cargo sim --seed {seed} --trace");
-        }
-    }
-    let found = hunts.iter().filter(|hunt| !hunt.finds.is_empty()).count();
-    println!("{found} of {} planted bugs were found blindly", hunts.len());
-    Ok(hunts.iter().all(|hunt| hunt.faults.is_empty()))
+    Ok(hunts.iter().all(|(_, is_fault)| !is_fault))
 }

@@ -13,7 +13,7 @@ use crate::Arguments;
 
 /// `--marks` runs at least this number of seeds, and then more until every mark is reached.
 const LEAST_SEEDS: u64 = 2_500;
-const MOST_SEEDS: u64 = 5_000;
+const MOST_SEEDS: u64 = 40_000;
 
 fn options(arguments: &Arguments) -> Options {
     let output = || Box::new(BufWriter::new(std::io::stdout())) as Box<dyn Write>;
@@ -84,12 +84,14 @@ pub(crate) fn search_seeds(seeds: Range<u64>, arguments: &Arguments) -> Result<b
 }
 
 pub(crate) fn check_marks(arguments: &Arguments) -> bool {
-    let is_enough = |found: &Found| found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty();
+    let is_over = arguments.timer();
+    let is_enough =
+        |found: &Found| is_over() || found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty();
     let found = search(0..MOST_SEEDS, arguments, &is_enough, &|seed| {
         run_worlds(seed, None)
     });
-    for (mark, count) in &found.marks {
-        println!("{count:>12}  {mark}");
+    for (mark, runs) in &found.marks {
+        println!("{runs:>7} runs  {mark}");
     }
     let (all, missing) = (marks::all().len(), marks::missing(&found.marks));
     for mark in &missing {
