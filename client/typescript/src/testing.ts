@@ -18,8 +18,8 @@ import type { ClientOptions } from './settings.js';
 
 export interface NodeOptions {
   /**
-   * The path of the server. Default: that of the package `raftkv-server`, or else `raftkv` on the `PATH`, or a `server`
-   * beside `kvctl`.
+   * The path of the server. Default: that of the package `raftkv-server`, or else `raftkv` on the `PATH`, or a
+   * `server` beside `kvctl`.
    */
   program?: string;
   /** Further flags of the server, such as `['--history-seconds', '1']`. */
