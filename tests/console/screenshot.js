@@ -1,4 +1,4 @@
-// Takes the picture for the documentation.
+// Takes the pictures for the documentation. It runs at the top of the repository.
 
 import { browser, open } from './browser.js';
 import { startNodes, stopServers } from './servers.js';
@@ -12,5 +12,16 @@ for (const [host, pool_size] of [['db1.internal', 20], ['db1.internal', 50], ['d
 const viewport = { width: 1100, height: 648 };
 const ui = await open(null, node, 'keys?prefix=config/&key=config/database', { viewport });
 await ui.sees(/healthy.*payments.*Version 3.*Undo/);
-await ui.page.screenshot({ path: process.argv[2] });
+await ui.page.screenshot({ path: 'docs/applications/console.png' });
+
+// The README has half a line for its picture, so the window is small.
+const frame = 'body::after { content: ""; position: fixed; inset: 0; border: 2px solid var(--line); }';
+const since = await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 5000 }));
+await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 50 }));
+for (const colorScheme of ['light', 'dark']) {
+  const options = { viewport: { width: 700, height: 445 }, colorScheme, bypassCSP: true };
+  const changes = await open(null, node, `changes?prefix=shop/&since=${since}`, options);
+  await changes.sees(/healthy.*Undo.*5000/);
+  await changes.page.screenshot({ path: `docs/images/undo-${colorScheme}.png`, style: frame });
+}
 await Promise.all([browser.close(), stopServers()]);

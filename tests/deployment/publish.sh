@@ -306,6 +306,10 @@ the_packages_have_the_real_names() {
     prints "*oci://$images/example/charts/raftkv --version $version*" cat "$work/page"
     ! grep -E 'OWNER|VERSION|not published' "$work/page" || fail "the page in the archive has placeholders"
     dpkg-deb --fsys-tarfile "$FILES"/raftkv_*.deb | tar -xO "./usr/$page" | cmp - "$work/page"
+    page=$doc/README.md
+    dpkg-deb --fsys-tarfile "$FILES"/raftkv_*.deb | tar -xO "./usr/$page" >"$work/page"
+    prints "*uv tool install raftkv-server==$version *cargo test*" cat "$work/page"
+    ! grep 'cargo build' "$work/page" || fail "the README in the package begins with a build"
 }
 
 the_helper_works_in_another_directory() (

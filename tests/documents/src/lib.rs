@@ -1,6 +1,8 @@
-//! Tests of the text in the repository: examples, links, cited rules and cited code.
+//! Tests of the text in the repository: links, cited rules, cited code and the chart.
 
-mod examples;
+#![cfg(test)]
+
+mod chart;
 mod links;
 mod safety;
 
@@ -10,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 fn workspace() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
-        .parent()
+        .ancestors()
+        .nth(2)
         .expect("this crate is in a workspace")
 }
 

@@ -1,6 +1,8 @@
 //! Runs the examples of README.md and docs/reference/http-api.md, and compares the answers with the printed ones.
 
+use std::fs;
 use std::io::Read;
+use std::path::Path;
 
 use raftkv_harness::{Cluster, agent, ok};
 use ureq::http::Request;
@@ -111,9 +113,12 @@ fn comparable(text: &str) -> String {
     text.lines().map(line).collect()
 }
 
-fn check(page: &str, nodes: usize) {
+/// The page is read when the test runs, so that a change of it compiles nothing.
+fn check(path: &str, nodes: usize) {
+    let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let page = fs::read_to_string(workspace.join(path)).expect("a page");
     let cluster = start_nodes(nodes);
-    let examples = examples(page);
+    let examples = examples(&page);
     assert!(examples.len() >= 4, "the page has lost its examples");
     for example in &examples {
         let words = words(&example.command);
@@ -132,10 +137,10 @@ fn check(page: &str, nodes: usize) {
 
 #[test]
 fn the_readme_prints_what_is_answered() {
-    check(include_str!("../../../../README.md"), 3);
+    check("README.md", 3);
 }
 
 #[test]
 fn the_page_about_http_prints_what_is_answered() {
-    check(include_str!("../../../../docs/reference/http-api.md"), 1);
+    check("docs/reference/http-api.md", 1);
 }

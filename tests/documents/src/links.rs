@@ -1,4 +1,4 @@
-//! Each page and anchor that a file of the repository names exists, and the README leads to each page of the manual.
+//! Each page and anchor that a file of the repository names exists, and the index leads to each page of the manual.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -81,10 +81,11 @@ fn each_page_and_anchor_that_is_named_exists() {
 }
 
 #[test]
-fn the_readme_leads_to_each_page() {
-    let readme = read(&workspace().join("README.md"));
-    let linked: Vec<PathBuf> = links(&readme).map(|target| workspace().join(target)).collect();
-    let pages = files(|path| is_page(path) && path.starts_with(workspace().join("docs")));
+fn the_index_leads_to_each_page() {
+    let manual = workspace().join("docs");
+    let index = manual.join("README.md");
+    let linked: Vec<PathBuf> = links(&read(&index)).map(|target| manual.join(target)).collect();
+    let pages = files(|path| is_page(path) && path.starts_with(&manual) && path != index);
     let missing: Vec<_> = pages.iter().filter(|page| !linked.contains(page)).collect();
     assert!(pages.len() > 10 && missing.is_empty(), "{missing:#?}");
 }
