@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftkv_core::internal::{Found, Input, Output, ReadOptions, Replica, Start};
+use raftkv_core::internal::{Found, Input, Output, Patience, ReadOptions, Replica, Start};
 use raftkv_core::replica::{Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
 use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{Address, CheckedCommand, Introduction, Limits, NodeId, NodeName, Request};
@@ -68,6 +68,7 @@ impl Single {
                 request: Request::Write(command.clone()),
                 hop: Hop::First,
                 deadline: self.now.after(TIMEOUT),
+                patience: Patience::Election,
                 read: ReadOptions::default(),
             };
             self.node.handle(self.now, request);

@@ -79,7 +79,8 @@ pub struct Flags {
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise_http: Option<String>,
 
-    /// Timeout of requests that do not set their own, in milliseconds.
+    /// Timeout of requests that do not set their own, in milliseconds. Unless you set it, the etcd API has
+    /// etcd's: 5 s and two election timeouts.
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = time_unit::milliseconds(1..=600_000))]
     pub request_timeout_ms: u64,
 

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftkv_protocol::{Address, Limits, NodeName};
 
@@ -54,6 +55,8 @@ pub(crate) struct RequestSettings {
     pub(crate) proxies: Arc<Proxies>,
     /// `None`: the node was not started as etcd.
     pub(crate) etcd_metrics: Option<EtcdMetrics>,
+    /// Time-out of the etcd API; `None`: the operator has set one for all protocols.
+    pub(crate) etcd_timeout: Option<Duration>,
 }
 
 /// The values of etcd's `--metrics`.

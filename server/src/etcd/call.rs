@@ -22,6 +22,7 @@ use super::session::Session;
 use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login, LoginError};
 use crate::client::Client;
+use crate::internal::Patience;
 use crate::metrics::{MethodName, RequestKind};
 use crate::runtime::{MemoryBudget, Revocable, Transfer, when_woken, within};
 
@@ -64,11 +65,18 @@ impl Call {
             Encoding::Json => GATEWAY_HAS_LEADER,
         };
         let login = login.inspect_err(|status| count.code = status.code)?;
+        let requires_leader = fields.get(has_leader).is_some_and(|value| value == "true");
+        let ending = Ending::new(encoding, method.method, fields);
+        let meter = login.meter().filter(|_| is_limited(method));
         let session = Session {
-            service: service.for_client(&login, login.meter().filter(|_| is_limited(method))),
+            service: service.for_client(
+                (&login, meter),
+                patience(method, requires_leader),
+                ending.deadline_of_requests(),
+            ),
             login,
             needs: None,
-            requires_leader: fields.get(has_leader).is_some_and(|value| value == "true"),
+            requires_leader,
             key: IdempotencyKey::of(method.method, fields),
         };
         let is_whole = encoding == Encoding::Json || gzip::is_used(fields);
@@ -77,7 +85,7 @@ impl Call {
                 method.method,
                 "Range" | "LeaseTimeToLive" | "LeaseLeases" | "Hash" | "HashKV" | "Leader"
             ),
-            ending: Ending::new(encoding, method.method, fields),
+            ending,
             body: Unread::new(&session, &client, encoding, request),
             reply: Reply {
                 encoding,
@@ -138,7 +146,9 @@ impl Call {
                 }
             };
             drop(held);
-            self.reply.one(outcome).await
+            self.reply
+                .one(outcome.map_err(|status| ending.explain(status)))
+                .await
         }
     }
 
@@ -175,6 +185,18 @@ impl Call {
         .await;
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
         begin_stream(self.session, self.reply, self.ending, responses).await
+    }
+}
+
+/// As in etcd, a call without `hasleader` waits for a leader until its time-out. A snapshot does not, because it can do
+/// without one. Nor does a change of the members, which cannot be cancelled.
+fn patience(method: &MethodName, requires_leader: bool) -> Patience {
+    match method.method {
+        "Snapshot" | "MemberAdd" | "MemberRemove" | "MemberUpdate" | "MemberPromote" | "MoveLeader" => {
+            Patience::Election
+        }
+        _ if requires_leader => Patience::Election,
+        _ => Patience::Deadline,
     }
 }
 

@@ -18,6 +18,11 @@ pub(super) const RIGHTS_CHANGED: Status = Status::fixed(
     "raftkv: the permissions of this client have changed",
 );
 
+const DEADLINE_EXCEEDED: Status = Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+
+/// Time that a stream of watches stays open for their last progress, when the node sends it away (R163).
+const LAST_PROGRESS: Duration = Duration::from_millis(100);
+
 /// Returns whether a path belongs to a call of the gateway that waits for other clients.
 pub(crate) fn is_waiting_call(path: &str) -> bool {
     path.starts_with("/v3") && (path.ends_with("/lock/lock") || path.ends_with("/election/campaign"))
@@ -29,6 +34,8 @@ pub(super) struct Ending {
     deadline: Option<Instant>,
     /// The call can wait for ever, so a stop does not wait for it.
     pub(super) is_endless: bool,
+    is_watch: bool,
+    encoding: Encoding,
 }
 
 impl Ending {
@@ -38,29 +45,41 @@ impl Ending {
             "LeaseKeepAlive" => encoding == Encoding::Grpc,
             _ => false,
         };
-        // A gRPC client cancels its call at the deadline, so short calls need no timer.
-        let is_timed = is_endless || encoding == Encoding::Json;
-        let timeout = is_timed
-            .then(|| fields.get("grpc-timeout"))
-            .flatten()
-            .and_then(|text| {
-                let timeout = timeout(text.as_bytes());
-                if timeout.is_none() {
-                    warn_of_invalid_timeout();
-                }
-                timeout
-            });
+        let timeout = fields.get("grpc-timeout").and_then(|text| {
+            let timeout = timeout(text.as_bytes());
+            if timeout.is_none() {
+                warn_of_invalid_timeout();
+            }
+            timeout
+        });
         // etcd's gateway reads zero as no time-out.
         let timeout = timeout.filter(|timeout| !timeout.is_zero());
         Ending {
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             is_endless,
+            is_watch: method == "Watch",
+            encoding,
         }
     }
 
-    /// Returns whether a call with one response has to watch for [`Ending::reached`].
+    /// The deadline for the call's requests to the node. A call that waits for a lock has to clean up after its own.
+    pub(super) fn deadline_of_requests(&self) -> Option<Instant> {
+        self.deadline.filter(|_| !self.is_endless)
+    }
+
+    /// Names the client's deadline if that is why a request has timed out.
+    pub(super) fn explain(&self, status: Status) -> Status {
+        let has_passed = self.deadline.is_some_and(|deadline| deadline <= Instant::now());
+        match has_passed && errors::is_transient(&status) {
+            true => DEADLINE_EXCEEDED,
+            false => status,
+        }
+    }
+
+    /// Returns whether a call with one response has to watch for [`Ending::reached`]. A short call over gRPC needs no
+    /// timer, because its client cancels it, and the node knows its deadline.
     pub(super) fn is_possible(&self) -> bool {
-        self.is_endless || self.deadline.is_some()
+        self.is_endless || (self.deadline.is_some() && self.encoding == Encoding::Json)
     }
 
     /// Waits for a reason to end the call.
@@ -71,18 +90,26 @@ impl Ending {
         // Without a leader, a call that waits for a lock keeps its place, as in etcd.
         let gate = &session.service.node.state().gate;
         let closed = gate.until(|gate| !gate.admits_clients());
+        let sent_away = async {
+            let status = tokio::select! {
+                biased;
+                () = stop.begun() => errors::STOPPED,
+                () = closed => errors::STOPPED,
+                status = leader_lost => status,
+            };
+            if self.is_watch {
+                tokio::time::sleep(LAST_PROGRESS).await;
+            }
+            status
+        };
         // A task that has used up its budget would skip the checks, and still send data.
         tokio::task::unconstrained(async {
             tokio::select! {
                 biased;
                 // A short write must get its answer, whatever happens to its login.
                 status = session.rights_ended(), if session.needs.is_some() => status,
-                () = stop.begun(), if self.is_endless => errors::STOPPED,
-                () = closed, if self.is_endless => errors::STOPPED,
-                status = leader_lost, if self.is_endless => status,
-                () = deadline, if self.deadline.is_some() => {
-                    Status::fixed(Code::DeadlineExceeded, "context deadline exceeded")
-                }
+                status = sent_away, if self.is_endless => status,
+                () = deadline, if self.deadline.is_some() => DEADLINE_EXCEEDED,
             }
         })
         .await

@@ -9,6 +9,7 @@ use raftkv_protocol::{
     self as native, Answer, At, Consistency, Cursor, Header, KeySpan, MAX_PAGE_BYTES, Order, RangePage,
     Record, Request, Revision, Shape, key_after,
 };
+use tokio::time::Instant;
 
 use super::key_counts::KeyCount;
 use super::select::Selection;
@@ -308,7 +309,21 @@ impl Pages {
     }
 }
 
+/// Reads a page. It waits for a missing leader without its permits, which serializable reads need meanwhile.
 async fn read_page(service: &Service, request: native::RangeRequest) -> Result<(Header, RangePage)> {
+    let (deadline, impatient) = (Instant::now() + service.timeout(), service.impatient());
+    loop {
+        match read_page_in_turn(&impatient, request.clone()).await {
+            Err(status) if status == errors::NO_LEADER && service.is_patient() => {
+                let led = Box::pin(tokio::time::timeout_at(deadline, service.pause_until_led()));
+                led.await.map_err(|_| errors::TIMED_OUT)?;
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn read_page_in_turn(service: &Service, request: native::RangeRequest) -> Result<(Header, RangePage)> {
     let permits = async {
         let count = match request.shape {
             Shape::CountOnly => Some(service.counts.acquire(service.owner()).await),
@@ -316,7 +331,7 @@ async fn read_page(service: &Service, request: native::RangeRequest) -> Result<(
         };
         (count, service.pages.acquire(service.owner()).await)
     };
-    let permits = tokio::time::timeout(service.settings.request_timeout, permits).await;
+    let permits = tokio::time::timeout(service.timeout(), permits).await;
     let _permits = permits.map_err(|_| errors::TIMED_OUT)?;
     match service.ask(Request::Range(request)).await? {
         (header, Answer::Range(page)) if records::precedes_restore(page.at, &header) => {

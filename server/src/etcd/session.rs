@@ -7,11 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use raftkv_etcd::Code;
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
     KeySpan, LeaseId, Limits, NodeId, Request, RequestId, Revision, RuleSource, Status,
 };
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 use super::call::login_refused;
 use super::ending::RIGHTS_CHANGED;
@@ -21,6 +24,7 @@ use super::{Result, errors, lease};
 use crate::access::{Admitted, Login, Meter, audit};
 use crate::client::ClientKey;
 use crate::config::LimitFlags;
+use crate::internal::{Gate, Patience};
 use crate::metrics::{CallCounts, Refusals, RequestKind, Statistics};
 use crate::permits::Permits;
 use crate::rights::{Need, Needs};
@@ -64,6 +68,8 @@ pub(crate) struct Settings {
 pub(crate) struct Service {
     pub(super) node: NodeHandle,
     pub(super) memory: MemoryBudget,
+    /// The client's deadline for a short call. The node proposes nothing for it afterwards (R161).
+    deadline: Option<Instant>,
     shared: Arc<Shared>,
 }
 
@@ -101,17 +107,58 @@ impl Service {
             key_counts: KeyCounts::default(),
             calls,
         });
-        Service { node, memory, shared }
+        Service {
+            node,
+            memory,
+            deadline: None,
+            shared,
+        }
     }
 
     /// The service for one call of this client.
-    pub(super) fn for_client(&self, login: &Login, meter: Option<Arc<Meter>>) -> Arc<Service> {
+    pub(super) fn for_client(
+        &self,
+        (login, meter): (&Login, Option<Arc<Meter>>),
+        patience: Patience,
+        deadline: Option<Instant>,
+    ) -> Arc<Service> {
         let (node, shared) = (
-            self.node.for_client(login.client()).metered(meter),
+            self.node
+                .for_client(login.client())
+                .metered(meter)
+                .with_patience(patience),
             self.shared.clone(),
         );
         let memory = self.memory.for_client(node.client().share());
-        Arc::new(Service { node, memory, shared })
+        Arc::new(Service {
+            node,
+            memory,
+            deadline,
+            shared,
+        })
+    }
+
+    /// The same service, except that its requests wait only for an ordinary election.
+    pub(super) fn impatient(&self) -> Service {
+        Service {
+            node: self.node.clone().with_patience(Patience::Election),
+            memory: self.memory.clone(),
+            deadline: self.deadline,
+            shared: self.shared.clone(),
+        }
+    }
+
+    /// Returns whether the call waits for a leader until its time-out. It does not at a node that has other troubles.
+    pub(super) fn is_patient(&self) -> bool {
+        self.node.patience() == Patience::Deadline && self.node.state().gate.get().admits_clients()
+    }
+
+    /// Time limit for the next request of the call.
+    pub(super) fn timeout(&self) -> Duration {
+        let left = self
+            .deadline
+            .map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        left.unwrap_or(Duration::MAX).min(self.settings.request_timeout)
     }
 
     /// The owner of the shares that calls take.
@@ -123,17 +170,31 @@ impl Service {
     pub(super) fn ask(&self, request: impl Into<Admitted>) -> impl Future<Output = Result<(Header, Answer)>> {
         let request = request.into();
         let kind = RequestKind::of(request.last_request());
-        self.node
-            .call(request, self.settings.request_timeout)
-            .map(move |response| {
-                let translate = match kind {
-                    RequestKind::Write => errors::of_write,
-                    _ => errors::of_read,
-                };
-                let response = response.inspect_err(|failure| self.note_refused(kind, failure.code));
-                let response = response.map_err(translate)?;
-                Ok((self.public(response.header), response.outcome.map_err(translate)?))
-            })
+        self.node.call(request, self.timeout()).map(move |response| {
+            let translate = |failure| self.status_of(kind, failure);
+            let response = response.inspect_err(|failure| self.note_refused(kind, failure.code));
+            let response = response.map_err(translate)?;
+            Ok((self.public(response.header), response.outcome.map_err(translate)?))
+        })
+    }
+
+    /// Translates the failure of a request.
+    fn status_of(&self, kind: RequestKind, failure: Failure) -> raftkv_etcd::Status {
+        let is_write = matches!(kind, RequestKind::Write);
+        match failure.code {
+            // In etcd, only a call with `hasleader` learns why it has failed.
+            ErrorCode::NoLeader | ErrorCode::NotLeader if self.is_patient() => errors::TIMED_OUT,
+            // The node serves, so the cluster holds its writes, as during an import.
+            ErrorCode::NotServing
+                if is_write
+                    && Reason::of(&failure).is_none()
+                    && self.node.state().gate.get() == Gate::Open =>
+            {
+                errors::own(Code::Unavailable, &failure.message)
+            }
+            _ if is_write => errors::of_write(failure),
+            _ => errors::of_read(failure),
+        }
     }
 
     /// Counts a call that does not reach the node.
@@ -169,7 +230,7 @@ impl Service {
 
     /// See [`Users::catch_up`](crate::access::Users::catch_up).
     pub(super) async fn catch_up_with_users(&self) -> Result<()> {
-        let node = self.node.with_timeout(self.settings.request_timeout);
+        let node = self.node.with_timeout(self.timeout());
         self.node
             .state()
             .users
@@ -216,9 +277,14 @@ impl Service {
                 Err(status) if errors::is_transient(&status) => {}
                 outcome => return outcome,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
-            self.node.state().leader_after(None).await;
+            self.pause_until_led().await;
         }
+    }
+
+    /// Pauses after a failed request, until there is a leader.
+    pub(super) async fn pause_until_led(&self) {
+        tokio::time::sleep(RETRY_PAUSE).await;
+        self.node.state().leader_after(None).await;
     }
 }
 
@@ -303,7 +369,11 @@ impl Session {
     /// The session for requests that the rate limits do not count; `None`: there are no limits.
     pub(super) fn unmetered(&self) -> Option<Session> {
         self.login.meter().map(|_| Session {
-            service: self.service.for_client(&self.login, None),
+            service: self.service.for_client(
+                (&self.login, None),
+                self.service.node.patience(),
+                self.service.deadline,
+            ),
             ..self.clone()
         })
     }
@@ -418,14 +488,12 @@ impl Session {
 
     /// Serves a request about users.
     pub(super) async fn manage(&self, request: AuthRequest) -> Result<(Header, AuthAnswer)> {
-        let node = self
-            .service
-            .node
-            .with_timeout(self.service.settings.request_timeout);
+        let node = self.service.node.with_timeout(self.service.timeout());
         let served = self.login.manage(&node, request).await;
         let served = served.map(|(header, answer)| (self.service.public(header), answer));
         served.map_err(|failure| match failure.code {
             ErrorCode::Overloaded => errors::TOO_MANY_REQUESTS,
+            ErrorCode::NoLeader => self.service.status_of(RequestKind::Status, failure),
             _ => self.translated(RequestKind::Status, failure),
         })
     }

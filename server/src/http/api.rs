@@ -39,6 +39,8 @@ pub(super) struct Api {
     pub(super) limits: Limits,
     pub(super) flags: LimitFlags,
     pub(super) request_timeout: Duration,
+    /// The same for the etcd API.
+    pub(super) etcd_timeout: Duration,
     pub(super) body_timeout: Duration,
     pub(super) counts: Counts,
     /// Both are set under `server etcd`.

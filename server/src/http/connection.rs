@@ -77,10 +77,12 @@ pub(super) struct Connection {
 impl Connection {
     /// Answers the requests of one connection until it or the server ends.
     pub(super) async fn run(self, stream: Box<dyn Transport>, credentials: Caller) -> io::Result<()> {
-        let visit = self.services.gate().map(|gate| gate.visit());
-        let stream = match &visit {
-            Some(visit) => gate::admit(stream, visit.gate(), &self.stop).await?,
-            None => stream,
+        let (stream, visit) = match self.services.gate() {
+            Some(gate) => {
+                let (stream, visit) = gate::admit(stream, gate, &self.stop).await?;
+                (stream, Some(visit))
+            }
+            None => (stream, None),
         };
         let transfer = Transfer::default();
         let too_slow = pin!(transfer.too_slow(self.client.0));
@@ -201,10 +203,13 @@ fn noted(
         if is_upgrade {
             request.extensions_mut().insert(after_upgrade.clone());
         }
-        let waiter = (!is_upgrade && is_waiting_call(request.uri().path())).then(ClientEnd::default);
+        let mut waiter = (!is_upgrade && is_waiting_call(request.uri().path())).then(ClientEnd::default);
         if let Some(waiter) = &waiter {
             activity.begin_endless_answer(waiter.clone());
         }
+        let may_wait =
+            waiter.is_none() && !activity.is_multiplexed() && request.uri().path().starts_with("/v3");
+        let mut waits = may_wait.then(|| Box::pin(gate::waits_for_leader(services.node().clone())));
         let is_sent_away = || !is_upgrade && visit.as_ref().is_some_and(Visit::must_end);
         let is_last = !activity.is_multiplexed() && (stop.has_begun() || is_sent_away());
         let reset = visit
@@ -226,6 +231,13 @@ fn noted(
             let mut polls = 0_u8;
             let mut response = poll_fn(|context| {
                 polls = polls.saturating_add(1);
+                if waits
+                    .take_if(|waits| waits.as_mut().poll(context).is_ready())
+                    .is_some()
+                {
+                    open.0
+                        .begin_endless_answer(waiter.insert(ClientEnd::default()).clone());
+                }
                 match waiter.as_ref().is_some_and(ClientEnd::has_come) {
                     true => Poll::Ready(Err(io::Error::from(io::ErrorKind::ConnectionAborted))),
                     false => answered.as_mut().poll(context).map(Ok),

@@ -4,69 +4,144 @@
 //! GOAWAY (`connection.rs`), and it must not get a new one. An endpoint counts as connected when it has answered the preface
 //! of HTTP/2, so it gets no such answer. HTTP/1 gets one answer for each connection, because probes and `kvctl` ask for the reason.
 
-use std::io;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::http::{Request, Version, header};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::tls::Transport;
-use crate::internal::{Gate, Outage};
-use crate::runtime::{SharedGate, Stop};
+use crate::internal::Handshake;
+use crate::runtime::{NodeHandle, SharedGate, Stop, Visit};
 
 /// The first bytes of HTTP/2 (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI ";
 
-/// Longest wait of an HTTP/2 connection at a node without a cluster. A client that started together with its node needs no second attempt, and one
-/// that tries its endpoints in turn soon goes on.
-const LONGEST_WAIT: Duration = Duration::from_secs(2);
+/// Size up to which a waiting connection is read, in order to notice its end. Most clients send less than 100 bytes.
+const MOST_EARLY_BYTES: usize = 16 << 10;
 
-impl Transport for BufReader<Box<dyn Transport>> {
-    fn tcp(&self) -> Option<&TcpStream> {
-        self.get_ref().tcp()
+/// Time within which a node without a leader answers the calls that need none.
+const LOCAL_ANSWER: Duration = Duration::from_millis(100);
+
+/// Returns the connection when it may be served, with its stay.
+///
+/// # Errors
+/// If it speaks HTTP/2, and the node closes such connections, or the client gives up.
+pub(super) async fn admit(
+    stream: Box<dyn Transport>,
+    gate: &Arc<SharedGate>,
+    stop: &Stop,
+) -> io::Result<(Box<dyn Transport>, Visit)> {
+    let visit = gate.visit();
+    if gate.handshake() == Handshake::Answer {
+        return Ok((stream, visit));
+    }
+    let (early, mut stop) = (BytesMut::new(), stop.guard());
+    let mut stream = ReadEarly { early, stream };
+    tokio::select! {
+        biased;
+        read = stream.read_more() => drop(read?),
+        Some(visit) = gate.after_handshake() => return Ok((Box::new(stream), visit)),
+        () = stop.begun() => {}
+    }
+    if !stream.early.starts_with(PREFACE) {
+        return Ok((Box::new(stream), gate.visit()));
+    }
+    let visit = tokio::select! {
+        biased;
+        // The calls of a client that has gone must not run.
+        _ = stream.ended() => None,
+        visit = gate.after_handshake() => visit,
+        () = stop.begun() => None,
+    };
+    let visit = visit.ok_or_else(|| io::Error::other("this node cannot serve"))?;
+    Ok((Box::new(stream), visit))
+}
+
+/// A connection whose first bytes were read before it was admitted.
+struct ReadEarly {
+    early: BytesMut,
+    stream: Box<dyn Transport>,
+}
+
+impl ReadEarly {
+    /// Returns `false` at the end of the stream.
+    async fn read_more(&mut self) -> io::Result<bool> {
+        Ok(self.stream.read_buf(&mut self.early).await? > 0)
+    }
+
+    /// Waits until the client closes the connection.
+    async fn ended(&mut self) -> io::Result<()> {
+        while self.early.len() < MOST_EARLY_BYTES {
+            if !self.read_more().await? {
+                return Ok(());
+            }
+        }
+        std::future::pending().await
     }
 }
 
-/// Returns the connection when it may be served.
-///
-/// # Errors
-/// If it speaks HTTP/2, and the node stops or does not come to serve in time.
-pub(super) async fn admit(
-    stream: Box<dyn Transport>,
-    gate: &SharedGate,
-    stop: &Stop,
-) -> io::Result<Box<dyn Transport>> {
-    if gate.get().admits_clients() {
-        return Ok(stream);
-    }
-    // Larger reads bypass the buffer.
-    let mut stream = BufReader::with_capacity(PREFACE.len(), stream);
-    let mut stop = stop.guard();
-    let is_http2 = tokio::select! {
-        biased;
-        () = gate.until(Gate::admits_clients) => false,
-        first = stream.fill_buf() => first? == PREFACE,
-        () = stop.begun() => false,
-    };
-    if is_http2 {
-        // A sick node closes at once, so that a client behind a load balancer soon tries another.
-        let has_cluster = |gate| gate != Gate::Closed(Outage::Unformed);
-        let decided = async {
-            match gate.get() {
-                Gate::Opening => gate.settled().await,
-                _ => drop(tokio::time::timeout(LONGEST_WAIT, gate.until(has_cluster)).await),
-            }
-        };
-        tokio::select! {
-            () = decided => {}
-            () = stop.begun() => {}
+impl AsyncRead for ReadEarly {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.early.is_empty() {
+            return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
-        if !gate.get().admits_clients() {
-            return Err(io::Error::other("this node cannot serve"));
-        }
+        let count = self.early.len().min(buffer.remaining());
+        buffer.put_slice(&self.early.split_to(count));
+        Poll::Ready(Ok(()))
     }
-    Ok(Box::new(stream))
+}
+
+impl AsyncWrite for ReadEarly {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+impl Transport for ReadEarly {
+    fn tcp(&self) -> Option<&TcpStream> {
+        self.stream.tcp()
+    }
+}
+
+/// Ends when a call of etcd's gateway turns out to wait for a leader. From then on, the end of its client cancels it (R161).
+/// Before that, a client may shut down its sending side, as `nc -N` does, and still get the answer.
+pub(super) async fn waits_for_leader(node: NodeHandle) {
+    node.state().leader_missing().await;
+    tokio::time::sleep(LOCAL_ANSWER).await;
 }
 
 /// Returns whether a request waits while the node is about to serve. Those about the node itself never do.

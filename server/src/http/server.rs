@@ -30,6 +30,7 @@ use super::tls::{HTTP1_FIRST, PROTOCOLS, Transport};
 use crate::access::AccessFile;
 use crate::client::Client;
 use crate::config::{EtcdPorts, Proxies, RequestSettings};
+use crate::internal::Handshake;
 use crate::permits::Permits;
 use crate::queues::Turns;
 use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
@@ -125,6 +126,7 @@ impl HttpServer {
             limits: settings.requests.limits,
             flags,
             request_timeout: bounds.request_timeout,
+            etcd_timeout: settings.requests.etcd_timeout.unwrap_or(bounds.request_timeout),
             body_timeout: bounds.http_body_timeout,
             undo_plans: settings.undo_plans,
             survey: Arc::new(LatestSurvey::new(bounds.survey_timeout())),
@@ -363,7 +365,7 @@ async fn run(
     let trust = Trust::begin(Some(tls));
     let protocols = match connection.services.gate() {
         _ if !connection.http.is_http2_available() => &[],
-        Some(gate) if !gate.get().admits_clients() => HTTP1_FIRST,
+        Some(gate) if gate.handshake() != Handshake::Answer => HTTP1_FIRST,
         _ => PROTOCOLS,
     };
     let stream = super::tls::accept(stream, connection.client.0, tls, protocols).await?;

@@ -24,7 +24,7 @@ use crate::access::{Caller, Login, Users};
 use crate::config::Proxies;
 use crate::etcd;
 use crate::internal::Gate;
-use crate::runtime::{MemoryBudget, SharedGate, Stop, Transfer, boxed, discard};
+use crate::runtime::{MemoryBudget, NodeHandle, SharedGate, Stop, Transfer, boxed, discard};
 use crate::transport::{Place, is_tunnel};
 
 pub(super) type Routes = TowerToHyperService<Router>;
@@ -50,7 +50,7 @@ impl Services {
         let settings = etcd::Settings {
             limits: api.limits,
             flags: api.flags,
-            request_timeout: api.request_timeout,
+            request_timeout: api.etcd_timeout,
             body_timeout: api.body_timeout,
             has_tls: api.tls.clients.is_some(),
             endless_answers: api.watches.clone(),
@@ -185,6 +185,10 @@ impl Services {
 
     pub(super) fn users(&self) -> &Arc<Users> {
         &self.api.node_handle.state().users
+    }
+
+    pub(super) fn node(&self) -> &NodeHandle {
+        &self.api.node_handle
     }
 
     /// The gate of the node; `None`: the connection serves only probes, in any state.

@@ -71,7 +71,10 @@ impl Rote {
 
     fn deciding(mut decide: impl FnMut(Request) -> Result<Answer, Failure> + Send + 'static) -> Rote {
         let (node_handle, mut calls) = NodeHandle::new(EventQueue::default());
-        node_handle.state().gate.publish(crate::internal::Gate::Open);
+        node_handle
+            .state()
+            .gate
+            .publish(crate::internal::Gate::Open, false);
         let (mut batch, batches) = reply_batch();
         let node = async move {
             let mut taken = Vec::new();
@@ -101,6 +104,7 @@ impl Rote {
                 flags: LimitFlags::default(),
                 proxies: Default::default(),
                 etcd_metrics: None,
+                etcd_timeout: None,
                 bounds: Bounds {
                     // Only requests to the node's thread itself have this timeout: this node never sends its
                     // statistics.

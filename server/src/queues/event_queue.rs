@@ -30,6 +30,10 @@ pub(crate) enum LoopEvent {
     },
     /// A thread of the store has finished some work, which took this long.
     Took(Work, Duration),
+    /// The caller of a pending write has given up.
+    Cancelled,
+    /// A stop has begun to end the streams of the HTTP port. The node still serves.
+    Draining,
     /// A danger to the data, which `status` shows for an hour.
     Warning(Warning),
     /// Request for the statistics, for metrics.

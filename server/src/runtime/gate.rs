@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::internal::Gate;
+use crate::internal::{Gate, Handshake};
 
 /// Longest wait of a call at a node that is about to serve. The replica ends that state earlier, unless it hangs.
 const LONGEST_OPENING: Duration = Duration::from_secs(5);
@@ -17,6 +17,7 @@ const LONGEST_OPENING: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Position {
     gate: Gate,
+    handshake: Handshake,
     /// How often the node has sent its clients away.
     closings: u64,
 }
@@ -25,15 +26,19 @@ struct Position {
 #[derive(Debug)]
 pub(crate) struct SharedGate {
     position: watch::Sender<Position>,
-    /// Each call asks for the gate, and this spares it a lock.
+    /// The gate is open, and the start is over. Each call asks for the gate, and this spares it a lock.
     is_open: AtomicBool,
 }
 
 impl Default for SharedGate {
     fn default() -> SharedGate {
-        let (gate, closings) = (Gate::Opening, 0);
+        let (gate, handshake, closings) = (Gate::Opening, Handshake::Wait, 0);
         SharedGate {
-            position: watch::Sender::new(Position { gate, closings }),
+            position: watch::Sender::new(Position {
+                gate,
+                handshake,
+                closings,
+            }),
             is_open: AtomicBool::new(false),
         }
     }
@@ -41,15 +46,16 @@ impl Default for SharedGate {
 
 impl SharedGate {
     /// Publishes the gate. Returns whether that sends the connected clients away.
-    pub(crate) fn publish(&self, gate: Gate) -> bool {
-        let before = self.get();
-        if gate == before {
+    pub(crate) fn publish(&self, gate: Gate, is_starting: bool) -> bool {
+        let (before, handshake) = (self.get(), gate.handshake(is_starting));
+        if (gate, handshake) == (before, self.handshake()) {
             return false;
         }
-        let closes = before.admits_clients() && gate != Gate::Open;
-        self.is_open.store(gate == Gate::Open, Ordering::Release);
+        let closes = before.admits_clients() && gate != Gate::Open && gate != before;
+        self.is_open
+            .store(gate == Gate::Open && !is_starting, Ordering::Release);
         self.position.send_modify(|position| {
-            position.gate = gate;
+            (position.gate, position.handshake) = (gate, handshake);
             position.closings += u64::from(closes);
         });
         closes
@@ -60,6 +66,27 @@ impl SharedGate {
             true => Gate::Open,
             false => self.position.borrow().gate,
         }
+    }
+
+    /// What becomes of a new gRPC connection.
+    pub(crate) fn handshake(&self) -> Handshake {
+        match self.is_open.load(Ordering::Acquire) {
+            true => Handshake::Answer,
+            false => self.position.borrow().handshake,
+        }
+    }
+
+    /// Waits until a gRPC connection no longer has to wait. If it is answered, its stay begins then.
+    pub(crate) async fn after_handshake(self: &Arc<Self>) -> Option<Visit> {
+        let mut position = self.position.subscribe();
+        let decided = position
+            .wait_for(|position| position.handshake != Handshake::Wait)
+            .await;
+        let Position {
+            handshake, closings, ..
+        } = *decided.ok()?;
+        let gate = self.clone();
+        (handshake == Handshake::Answer).then_some(Visit { gate, closings })
     }
 
     /// Waits until the gate meets a condition.
@@ -123,7 +150,7 @@ mod tests {
 
     fn open() -> Arc<SharedGate> {
         let gate = Arc::new(SharedGate::default());
-        gate.publish(Gate::Open);
+        gate.publish(Gate::Open, false);
         gate
     }
 
@@ -135,22 +162,34 @@ mod tests {
     fn a_node_without_a_leader_sends_each_client_away_once() {
         let gate = open();
         let early = gate.visit();
-        assert!(gate.publish(Gate::Leaderless) && !gate.publish(Gate::Leaderless));
+        assert!(gate.publish(Gate::Leaderless, false) && !gate.publish(Gate::Leaderless, false));
         let late = gate.visit();
         assert!(early.must_end() && is_sent_away(&early));
         assert!(!late.must_end() && !is_sent_away(&late));
-        gate.publish(Gate::Closed(Outage::Damaged));
+        gate.publish(Gate::Closed(Outage::Damaged), false);
         assert!(late.must_end() && is_sent_away(&late));
     }
 
     #[test]
     fn a_connection_at_a_closed_gate_gets_one_answer_unless_the_gate_opens_first() {
         let gate = open();
-        gate.publish(Gate::Stalled);
+        gate.publish(Gate::Stalled, false);
         let visit = gate.visit();
-        gate.publish(Gate::Closed(Outage::Damaged));
+        gate.publish(Gate::Closed(Outage::Damaged), false);
         assert!(visit.must_end() && !is_sent_away(&visit));
-        gate.publish(Gate::Open);
+        gate.publish(Gate::Open, false);
+        assert!(!visit.must_end() && !is_sent_away(&visit));
+    }
+
+    #[test]
+    fn a_connection_that_has_waited_for_the_start_stays() {
+        let gate = Arc::new(SharedGate::default());
+        gate.publish(Gate::Open, true);
+        let mut waiting = Box::pin(gate.after_handshake());
+        gate.publish(Gate::Leaderless, true);
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(!gate.publish(Gate::Leaderless, false));
+        let visit = waiting.now_or_never().flatten().expect("it is answered");
         assert!(!visit.must_end() && !is_sent_away(&visit));
     }
 }

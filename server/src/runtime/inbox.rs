@@ -15,7 +15,7 @@ use super::occupancy::Occupancy;
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
 use crate::client::{Client, ClientKey};
-use crate::internal::{Input, ReadOptions};
+use crate::internal::{Input, Patience, ReadOptions};
 use crate::load::Traced;
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
@@ -28,6 +28,7 @@ pub(crate) struct Asked {
     pub(crate) request: Admitted,
     pub(crate) client: Client,
     pub(crate) hop: Hop,
+    pub(crate) patience: Patience,
     pub(crate) timeout: Duration,
 }
 
@@ -39,8 +40,8 @@ pub(crate) struct Refusal {
     pub(crate) origin: Origin,
 }
 
-/// A check that waits for the answer to a pending request, with its client and deadline.
-type WaitingCheck = (Box<LeaseCheck>, Client, Time);
+/// A check that waits for the answer to a pending request, with its client, deadline and patience.
+type WaitingCheck = (Box<LeaseCheck>, Client, Time, Patience);
 
 /// Requests that wait for the next batch of the loop or for their answer.
 #[derive(Debug)]
@@ -78,6 +79,10 @@ impl Inbox {
     /// Queues a request, whose answer goes to `origin`. Refuses it at once if the pending requests are too many or
     /// too large, and its client has a large share of them.
     pub(crate) fn ask(&self, asked: Asked, origin: Origin) {
+        // The event loop has searched the pending requests for this one too early (R161).
+        if matches!(asked.request.request, Request::Write(_)) && origin.is_cancelled() {
+            return;
+        }
         let Admitted {
             mut request,
             check,
@@ -132,13 +137,14 @@ impl Inbox {
         if let Some(check) = check {
             self.checks
                 .borrow_mut()
-                .insert(token, (check, asked.client, deadline));
+                .insert(token, (check, asked.client, deadline, asked.patience));
         }
         self.events.push(Input::Request {
             token,
             request,
             hop: asked.hop,
             deadline,
+            patience: asked.patience,
             read: ReadOptions { client, further_keys },
         });
     }
@@ -152,7 +158,7 @@ impl Inbox {
         response: Response,
     ) -> Option<(Origin, Response)> {
         self.occupancy.borrow_mut().remove(token);
-        let Some((check, client, deadline)) = self.checks.borrow_mut().remove(&token) else {
+        let Some((check, client, deadline, patience)) = self.checks.borrow_mut().remove(&token) else {
             return Some((origin, response));
         };
         match check.next(response) {
@@ -164,6 +170,7 @@ impl Inbox {
                         request,
                         client,
                         hop,
+                        patience,
                         timeout,
                     },
                     origin,
@@ -226,12 +233,21 @@ fn size_bytes(request: &Request) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{CheckedCommand, Command, Condition, ErrorCode, Limits};
-    use tokio::sync::oneshot;
+    use raftkv_protocol::{CheckedCommand, Command, Condition, ErrorCode, Limits, RequestId};
+    use tokio::sync::{mpsc, oneshot};
 
     use super::*;
     use crate::queues::EventQueue;
-    use crate::runtime::Recipient;
+    use crate::runtime::{AnswerQueue, Recipient};
+
+    /// A receiver that never cancels.
+    fn connection() -> Origin {
+        let (answers, client) = (mpsc::unbounded_channel().0, String::new());
+        Origin::Call(Recipient::Queue(
+            Arc::new(AnswerQueue { answers, client }),
+            RequestId(1),
+        ))
+    }
 
     fn write(value: &[u8]) -> Asked {
         let put = Command::Put {
@@ -244,6 +260,7 @@ mod tests {
             request: Request::Write(CheckedCommand::new(&put, &Limits::default()).expect("valid")).into(),
             client: Client::default(),
             hop: Hop::First,
+            patience: Patience::Election,
             timeout: Duration::from_secs(1),
         }
     }
@@ -252,12 +269,7 @@ mod tests {
     fn requests_that_hold_too_many_bytes_are_refused_until_some_are_answered() {
         let local_events = Rc::new(LocalEvents::beside(&EventQueue::default()));
         let inbox = Inbox::new(local_events.clone(), Clock::start(), (100, 2500), Arc::default());
-        let ask = || {
-            inbox.ask(
-                write(&[0; 1000]),
-                Origin::Call(Recipient::Caller(oneshot::channel().0)),
-            )
-        };
+        let ask = || inbox.ask(write(&[0; 1000]), connection());
         (0..3).for_each(|_| ask());
         let refusals = inbox.take_refusals();
         assert_eq!(refusals.len(), 1);
@@ -270,6 +282,23 @@ mod tests {
         assert!(inbox.pending().remove(token).is_some());
         ask();
         assert!(inbox.take_refusals().is_empty());
+    }
+
+    #[test]
+    fn a_cancelled_write_is_found_among_the_pending_ones_or_never_gets_there() {
+        let local_events = Rc::new(LocalEvents::beside(&EventQueue::default()));
+        let inbox = Inbox::new(local_events.clone(), Clock::start(), (100, 2500), Arc::default());
+        let ask = |caller| inbox.ask(write(b"v"), Origin::Call(Recipient::Caller(caller)));
+        let [early, late, waiting] = [(); 3].map(|()| oneshot::channel());
+        drop(early.1);
+        [early.0, waiting.0, late.0].into_iter().for_each(ask);
+        drop(late.1);
+        let mut events = Vec::new();
+        local_events.swap(&mut events);
+        let [Input::Request { .. }, Input::Request { token, .. }] = events[..] else {
+            panic!("expected two requests, got {events:?}");
+        };
+        assert_eq!(inbox.pending().cancelled(), [token].into());
     }
 
     #[test]
@@ -289,7 +318,7 @@ mod tests {
                     client,
                     ..write(b"")
                 };
-                inbox.ask(asked, Origin::Call(Recipient::Caller(oneshot::channel().0)));
+                inbox.ask(asked, connection());
                 inbox.take_refusals().is_empty()
             };
             let flood = |user| (0..500).filter(|_| admits(user, write(b"v").request)).count();

@@ -1,7 +1,9 @@
 //! Access to the node from other threads: a bounded queue of requests, each with a channel for its answer.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +11,7 @@ use raftkv_protocol::{
     ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
 };
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::RecvError;
 
 use super::node_state::NodeState;
 use super::pending::Origin;
@@ -17,6 +20,7 @@ use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck, Meter, NodeAccess};
 use crate::client::{Client, ClientKey};
+use crate::internal::Patience;
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::Hop;
@@ -32,6 +36,7 @@ pub(crate) struct Call {
     pub(super) further_keys: Option<Box<[Bytes]>>,
     pub(super) client: Client,
     pub(super) hop: Hop,
+    pub(super) patience: Patience,
     /// Time limit for the answer.
     pub(crate) timeout: Duration,
     pub(crate) answer: Origin,
@@ -52,6 +57,7 @@ impl Call {
             further_keys,
             client: Client::default(),
             hop: Hop::First,
+            patience: Patience::Election,
             timeout,
             answer,
         }
@@ -64,6 +70,7 @@ pub(crate) struct Watcher {
     pub(super) key: WatchKey,
     pub(super) owner: ClientKey,
     pub(super) sink: Sink,
+    pub(super) patience: Patience,
     /// Returns the [`WatchSender`] through which the receiver gives more credit.
     pub(super) watch_sender: oneshot::Sender<WatchSender>,
 }
@@ -88,6 +95,7 @@ pub(crate) struct NodeHandle {
     client: Client,
     /// Counts all requests of this handle as one call.
     meter: Option<Arc<Meter>>,
+    patience: Patience,
 }
 
 impl NodeHandle {
@@ -101,6 +109,7 @@ impl NodeHandle {
             state: taken.state.clone(),
             client: Client::default(),
             meter: None,
+            patience: Patience::Election,
         };
         (node_handle, taken)
     }
@@ -118,6 +127,15 @@ impl NodeHandle {
         NodeHandle { meter, ..self }
     }
 
+    /// Sets how long the requests and watches of this handle wait for a leader.
+    pub(crate) fn with_patience(self, patience: Patience) -> NodeHandle {
+        NodeHandle { patience, ..self }
+    }
+
+    pub(crate) fn patience(&self) -> Patience {
+        self.patience
+    }
+
     /// Returns whether the same rate limits count two requests.
     pub(crate) fn counts_alike(&self, one: &Request, other: &Request) -> bool {
         let meter = self.meter.as_ref();
@@ -129,8 +147,12 @@ impl NodeHandle {
     }
 
     fn put(&self, call: Call) -> Result<u64, PutError> {
-        let client = self.client.clone();
-        self.calls.put(Call { client, ..call })
+        let (client, patience) = (self.client.clone(), self.patience);
+        self.calls.put(Call {
+            client,
+            patience,
+            ..call
+        })
     }
 
     /// Wakes the node thread when requests are queued; without it none is processed. Runs as a task of the
@@ -140,6 +162,7 @@ impl NodeHandle {
     }
 
     /// Sends a request at once, and returns the future of the answer. The node itself enforces the timeout.
+    /// Dropping the future cancels a write that was not proposed yet.
     ///
     /// The future of an `async fn` would keep room for the request at each level of the callers.
     ///
@@ -168,9 +191,14 @@ impl NodeHandle {
         };
         // A refusal is boxed, because each call contains this future.
         let put = put.map_err(Box::new);
+        let is_write = put.is_ok() && matches!(effect, Some(Effect::Keys));
+        let expected = Expected {
+            answered,
+            cancels_at: is_write.then_some(&self.event_queue),
+        };
         async move {
             let number = put.map_err(|failure| *failure)?;
-            answered.await.map_err(|_| match effect {
+            expected.await.map_err(|_| match effect {
                 Some(effect) if self.calls.was_taken(number) => effect.lost(),
                 _ => stopping(),
             })
@@ -268,6 +296,7 @@ impl NodeHandle {
         let watcher = Watcher {
             key,
             owner: self.client.share(),
+            patience: self.patience,
             sink,
             watch_sender,
         };
@@ -292,6 +321,33 @@ impl NodeHandle {
     /// Does the node still accept requests?
     pub(crate) fn is_open(&self) -> bool {
         self.calls.is_open()
+    }
+}
+
+/// The answer that a caller waits for.
+struct Expected<'a> {
+    answered: oneshot::Receiver<Response>,
+    /// The queue that has to learn it if the caller gives up; `None`: the request is no pending write.
+    cancels_at: Option<&'a EventQueue>,
+}
+
+impl Future for Expected<'_> {
+    type Output = Result<Response, RecvError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let answer = ready!(Pin::new(&mut self.answered).poll(context));
+        self.cancels_at = None;
+        Poll::Ready(answer)
+    }
+}
+
+impl Drop for Expected<'_> {
+    fn drop(&mut self) {
+        if let Some(event_queue) = self.cancels_at {
+            // The event loop finds the write by its closed channel.
+            self.answered.close();
+            event_queue.send(LoopEvent::Cancelled);
+        }
     }
 }
 

@@ -263,6 +263,7 @@ impl NodeLoop {
     fn read_loop_events(&mut self, shutdown_timeout: Duration) -> Result<(), ServerError> {
         let mut loop_events = std::mem::take(&mut self.loop_events);
         self.event_queue.take_into(&mut loop_events);
+        let mut has_cancelled = false;
         for loop_event in loop_events.drain(..) {
             match loop_event {
                 LoopEvent::Input(input) => self.inputs.push(input),
@@ -279,6 +280,8 @@ impl NodeLoop {
                 LoopEvent::Took(Work::FlushMemtable, took) => self.work.flushes.record(took),
                 LoopEvent::Took(Work::FlushEnd, took) => self.work.flush_ends.record(took),
                 LoopEvent::Took(Work::Compaction, took) => self.work.compactions.record(took),
+                LoopEvent::Cancelled => has_cancelled = true,
+                LoopEvent::Draining => self.watches.report_last_progress(),
                 LoopEvent::Warning(warning) => self.warn(warning),
                 // The receiver may be gone; then the answer is dropped.
                 LoopEvent::Statistics(answer) => drop(answer.send(Box::new(self.statistics()))),
@@ -311,6 +314,11 @@ impl NodeLoop {
             }
         }
         self.loop_events = loop_events;
+        if has_cancelled {
+            let tokens = self.inbox.pending().cancelled();
+            self.forwards.withdraw(&tokens);
+            self.inputs.push(Input::Cancelled(tokens));
+        }
         Ok(())
     }
 

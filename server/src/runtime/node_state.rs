@@ -189,6 +189,15 @@ impl NodeState {
         }
     }
 
+    /// Waits until no leader is known.
+    pub(crate) async fn leader_missing(&self) {
+        let _ = self
+            .leader
+            .subscribe()
+            .wait_for(|leader| !matches!(leader, Leader::Known(_)))
+            .await;
+    }
+
     /// Waits for a leader of a later term than `former`; with `None` for any leader.
     pub(crate) async fn leader_after(&self, former: Option<Term>) {
         let is_later = |leader: &Leader| matches!(leader, Leader::Known(term) if Some(*term) > former);

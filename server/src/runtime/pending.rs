@@ -1,5 +1,7 @@
 //! Pending requests and the receivers of their answers, by token.
 
+use std::collections::BTreeSet;
+
 use raftkv_protocol::{Guard, Response};
 use raftkv_raft::Time;
 
@@ -19,6 +21,11 @@ pub(crate) enum Origin {
 }
 
 impl Origin {
+    /// Returns whether the caller no longer waits for the answer.
+    pub(super) fn is_cancelled(&self) -> bool {
+        matches!(self, Origin::Call(Recipient::Caller(caller)) if caller.is_closed())
+    }
+
     /// Sends the only answer. The receiver may be gone.
     pub(crate) fn send_by(self, batch: &mut ReplyBatch, response: Response) {
         match self {
@@ -63,6 +70,12 @@ struct Slot {
 /// slot.
 const SLOT_BITS: u32 = 28;
 
+impl Slot {
+    fn token(&self, number: u32) -> Token {
+        Token(self.generation << SLOT_BITS | u64::from(number))
+    }
+}
+
 impl Pending {
     /// Total size of the pending requests, in bytes.
     pub(crate) fn size_bytes(&self) -> usize {
@@ -91,7 +104,7 @@ impl Pending {
         entry.waiting = Some(waiting);
         entry.size_bytes = size_bytes;
         self.size_bytes += size_bytes;
-        Token(entry.generation << SLOT_BITS | u64::from(slot))
+        entry.token(slot)
     }
 
     /// Description of the client that waits for this answer, for log lines.
@@ -120,6 +133,17 @@ impl Pending {
         self.size_bytes -= entry.size_bytes;
         self.free.push(slot);
         Some(waiting)
+    }
+
+    /// The requests whose callers no longer wait.
+    pub(crate) fn cancelled(&self) -> BTreeSet<Token> {
+        let is_cancelled = |slot: &Slot| {
+            slot.waiting
+                .as_ref()
+                .is_some_and(|waiting| waiting.origin.is_cancelled())
+        };
+        let cancelled = (0..).zip(&self.slots).filter(|(_, slot)| is_cancelled(slot));
+        cancelled.map(|(number, slot)| slot.token(number)).collect()
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Waiting> {

@@ -195,6 +195,7 @@ impl Calls {
                     },
                     client: call.client,
                     hop: call.hop,
+                    patience: call.patience,
                     timeout: call.timeout,
                 };
                 inbox.ask(asked, call.answer);

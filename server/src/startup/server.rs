@@ -203,6 +203,7 @@ impl ServerHandle {
     /// When the server had failed, or fails while it stops.
     pub fn stop(mut self) -> Result<(), ServerError> {
         if let Some(Threads { http, .. }) = &self.threads {
+            self.event_queue.send(LoopEvent::Draining);
             http.drain();
         }
         self.event_queue.send(LoopEvent::Stop);

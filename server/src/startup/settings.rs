@@ -10,6 +10,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftkv_protocol::{Address, Introduction, NodeId, NodeName, Urls};
 
@@ -81,6 +82,9 @@ impl ServerSettings {
                 bounds: config.bounds,
                 proxies: invocation.map_or_else(Arc::default, |given| Arc::new(given.proxies.clone())),
                 etcd_metrics: etcd.map(|etcd| etcd.metrics),
+                etcd_timeout: invocation
+                    .filter(|given| !given.settings.is_set("request-timeout-ms"))
+                    .map(|_| Duration::from_secs(5) + 2 * config.raft.election_timeout),
             },
             logins: flags.logins,
             password_cost: etcd.and_then(|etcd| etcd.password_cost),

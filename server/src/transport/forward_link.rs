@@ -2,7 +2,7 @@
 //! order.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
 use std::rc::Rc;
@@ -98,6 +98,16 @@ impl ForwardLinks {
     pub(crate) fn recall(&self) {
         for link in self.links.borrow().values() {
             link.return_waiting();
+        }
+    }
+
+    /// Returns those of these requests that still wait for a connection.
+    pub(crate) fn withdraw(&self, tokens: &BTreeSet<Token>) {
+        for link in self.links.borrow().values() {
+            let waiting = &mut link.state.borrow_mut().waiting;
+            for forward in waiting.extract_if(.., |forward| tokens.contains(&forward.token)) {
+                link.report(forward.token, ForwardOutcome::NotSent);
+            }
         }
     }
 

@@ -234,6 +234,7 @@ impl NodeContext {
             flags: Default::default(),
             proxies: Default::default(),
             etcd_metrics: None,
+            etcd_timeout: None,
             bounds: Default::default(),
         };
         NodeContext::new(identity, &requests, PortTls::default(), None, Arc::default())

@@ -10,6 +10,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::store_workers::{StoreFiles, Trimmer};
 use super::watch_parts::SharedPart;
+use crate::internal::Patience;
 use crate::load::Watched;
 use crate::store::MemoryView;
 use crate::store::base::LsmView;
@@ -102,6 +103,7 @@ pub(crate) struct Beginning {
     pub(crate) sink: Sink,
     pub(crate) watched: Arc<Watched>,
     pub(crate) place: Place,
+    pub(crate) patience: Patience,
 }
 
 /// Messages to the watch thread.
@@ -132,7 +134,10 @@ pub(super) enum Order {
     Trim(Trimmer, Revision),
     /// The disk lacks space at this revision.
     Hurry(Revision),
+    /// The node sends its clients away.
     EndAll(Failure),
+    /// The connections are about to end their watches.
+    LastProgress,
     /// A snapshot of this revision has replaced the store.
     Replaced(StoreFiles, Revision),
     Stop,
@@ -299,6 +304,11 @@ impl WatchSender {
 
     pub(crate) fn end_all(&self, failure: Failure) {
         self.order(Order::EndAll(failure));
+    }
+
+    /// See [`Hub::report_progress`](crate::watch::Hub::report_progress).
+    pub(crate) fn report_last_progress(&self) {
+        self.order(Order::LastProgress);
     }
 
     /// Ends the thread.

@@ -20,6 +20,7 @@ use super::watch_sender::{
 use super::watch_trims::DelayedTrims;
 use crate::disk::RealDisk;
 use crate::error::ServerError;
+use crate::internal::Patience;
 use crate::load::Watched;
 use crate::queues::{Clock, EventQueue};
 use crate::store::base::{LsmBase, LsmView};
@@ -215,7 +216,8 @@ impl Worker {
                 self.hub.end_snapshots_before(revision, &mut self.output);
                 self.trims.hurry(self.clock.now());
             }
-            Order::EndAll(failure) => self.hub.end_all(&failure, &mut self.output),
+            Order::EndAll(failure) => self.hub.send_away(&failure, &mut self.output),
+            Order::LastProgress => self.hub.report_progress(&mut self.output),
             Order::Replaced(files, revision) => {
                 self.event_queue = self.event_queue.of_store(files.number);
                 self.reader = reader(files);
@@ -238,6 +240,7 @@ impl Worker {
             sink,
             watched,
             place: taken,
+            patience,
         } = beginning;
         self.header = header;
         let client = Client {
@@ -258,6 +261,9 @@ impl Worker {
         });
         let (state, id) = begun.inspect_err(|_| self.refuse(&client))?;
         self.hub.set_client(id, client.place.client());
+        if patience == Patience::Deadline {
+            self.hub.make_patient(id);
+        }
         if begin.request.credit_bytes == UNLIMITED_CREDIT {
             self.hub.limit_by_queue_only(id);
         }

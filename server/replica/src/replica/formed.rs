@@ -116,6 +116,8 @@ pub(super) struct Formed {
     following: Following,
     /// The gate as of the last poll, unless the mode has an outage.
     gate: Gate,
+    /// The time until which the node counts as starting if it finds no leader; `None`: its start is over.
+    starting_until: Option<Time>,
     disk_state: DiskState,
     integrity: Integrity,
     flushes: FlushCycle,
@@ -156,6 +158,7 @@ impl Formed {
             backups: Backups::default(),
             following: Following::default(),
             gate: Gate::Open,
+            starting_until: Some(now.after(gatekeeper::LONGEST_START_ALONE)),
             disk_state: DiskState::default(),
             integrity: Integrity::new(now, &core.config.scrub),
             flushes: FlushCycle::new(&core, base, now),
@@ -235,6 +238,7 @@ impl Formed {
         };
         let mut is_repairable = true;
         match input {
+            Input::Cancelled(tokens) => self.cancel(now, &tokens, out),
             Input::Message(message) => self.handle_message(now, message, out),
             Input::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
             Input::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
@@ -361,10 +365,17 @@ impl Formed {
     /// Notes the progress of all work. A node with a damaged state waits only for its repair.
     fn follow_waits(&mut self, now: Time, out: &Outbox) {
         let core = &mut self.core;
+        // The leader stops sending entries to a follower that acknowledges none. Only a read index reveals that.
+        let is_log_stuck = core.waits.is_log_stuck(now) && !mutant("stuck_follower_misses_its_lag");
+        self.reads.measure_lag(is_log_stuck);
+        let known_commit = match is_log_stuck {
+            true => self.reads.awaited_index().max(Some(core.raft.commit())),
+            false => Some(core.raft.commit()),
+        };
         for work in Work::ALL {
             let step = match work {
                 Work::LogWrite => core.raft.writes_since().map(|since| since.0),
-                Work::Apply => (core.applied() < core.raft.commit()).then(|| core.applied().get()),
+                Work::Apply => (Some(core.applied()) < known_commit).then(|| core.applied().get()),
                 Work::Flush => self.flushes.in_progress().map(|memtable| memtable.0),
                 Work::Scan => {
                     let pages = self
@@ -544,6 +555,7 @@ impl Formed {
         if is_caught_up {
             self.repair.caught_up();
         }
+        self.follow_start(now, is_caught_up);
         self.assert_invariants(now);
         self.reachability.poll(&self.core, now, out);
         let progress = (is_caught_up, is_stopping);
@@ -653,6 +665,7 @@ impl Formed {
             .min(self.sendings.next_deadline())
             .min(self.backups.next_deadline())
             .min(self.following.next_deadline())
+            .min(self.starting_until.unwrap_or(Time::NEVER))
             .min(self.starting.next_deadline(&self.core))
             .min(self.commit_writes.next_deadline())
     }

@@ -18,7 +18,7 @@
 //! - A linearizable read is served by the node that received it, from its own store, once that has applied
 //!   the read index (R68, R69). It changes nothing, so each of its failures may be `no_leader` or `overloaded`.
 //! - A request waits for a leader for at most [`NodeConfig::leader_wait`], and for anything else until its
-//!   deadline. A node that has had no leader for that time refuses at once.
+//!   deadline. A node that has had no leader for that time refuses at once. Only a request with `Patience::Deadline` waits on.
 //! - At most [`NodeConfig::max_pending_requests`] requests are pending; further ones are refused at once.
 //!
 //! # Parts
@@ -74,8 +74,8 @@ pub mod unstable {
     pub use crate::replica::reading::ranges::MAX_RANGE_READS;
     #[cfg(any(test, feature = "simulation"))]
     pub use crate::replica::released::access;
-    pub use crate::replica::shared::input::{Handled, Input, ReadOptions};
-    pub use crate::replica::shared::mode::{Gate, Mode, Outage};
+    pub use crate::replica::shared::input::{Handled, Input, Patience, ReadOptions};
+    pub use crate::replica::shared::mode::{Gate, Handshake, Mode, Outage};
     pub use crate::replica::shared::space::Measurement;
     pub use crate::replica::transfer::backups::place_to_abandon;
     pub use crate::replica::types::carried::PartOutcome;

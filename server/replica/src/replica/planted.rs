@@ -236,6 +236,38 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower whose disk hangs accepts calls and watches (R160)",
     ),
     (
+        "gate_closes_on_a_forecast",
+        "a follower whose log is stuck sends its clients away, although it still applies entries (R160)",
+    ),
+    (
+        "stuck_follower_misses_its_lag",
+        "a follower whose log is stuck gets no more entries, and keeps its silent watches (R160)",
+    ),
+    (
+        "patient_request_refused_early",
+        "a node without a leader refuses calls that etcd lets wait (R160)",
+    ),
+    (
+        "write_sent_to_a_silent_leader",
+        "a short partition makes the outcome of writes unknown that could have waited (R160)",
+    ),
+    (
+        "patient_watch_ends_without_a_leader",
+        "a short partition ends the watches of clients that never resume them (R160)",
+    ),
+    (
+        "cancelled_write_proposed",
+        "a write that its client has given up overwrites its successor (R161)",
+    ),
+    (
+        "starting_node_takes_connections",
+        "a node that restarts behind a firewall gets a share of all gRPC calls (R162)",
+    ),
+    (
+        "last_progress_repeats_an_event",
+        "a watch ends with progress at the revision of its last event, which older Go clients then get again (R163)",
+    ),
+    (
         "unheard_leader_counts_as_lost",
         "an empty node that is cut off only from the leader advises a recovery (R112)",
     ),

@@ -205,14 +205,17 @@ async fn renew(session: &Session, leases: &[Lease]) -> Result<Vec<LeaseResponse>
 }
 
 /// Writes a renewal. A short lease cannot wait for the timeout of a leader that is cut off, so the renewal is
-/// repeated at each new leader. Without one it fails early, and the client continues at another node.
+/// repeated at each new leader. Without one, a client that has sent `hasleader` gets an early failure, and continues
+/// at another node.
 async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Header, Answer)> {
     check_rate_0(session, renewal)?;
     let service = &session.service;
     let state = service.node.state();
     let deadline = Instant::now() + service.settings.request_timeout;
+    let is_absent =
+        || state.leader_term().is_none() && state.leader_absent(Absence::Short).now_or_never().is_some();
     loop {
-        if state.leader_term().is_none() && state.leader_absent(Absence::Short).now_or_never().is_some() {
+        if session.requires_leader && is_absent() {
             return Err(errors::TIMED_OUT);
         }
         let (term, mut outcome) = (
@@ -224,7 +227,7 @@ async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Head
         }
         tokio::select! {
             biased;
-            () = state.leader_absent(Absence::Short) => return Err(errors::TIMED_OUT),
+            () = state.leader_absent(Absence::Short), if session.requires_leader => return Err(errors::TIMED_OUT),
             outcome = outcome => return outcome,
             () = state.leader_after(term) => {}
             () = tokio::time::sleep_until(deadline) => return Err(errors::TIMED_OUT),

@@ -118,7 +118,8 @@ impl NodeLoop {
     /// Publishes the gate. It follows the users, which the calls behind it need. It precedes the outputs, so that
     /// a client gets GOAWAY before the end of its watches, and does not resume them here.
     pub(super) fn publish_gate(&self, now: Time) {
-        if self.state.gate.publish(self.node.gate()) && self.shutdown_until.is_none() {
+        if self.state.gate.publish(self.node.gate(), self.node.is_starting()) && self.shutdown_until.is_none()
+        {
             let reason = self.node.status(now).not_ready_because;
             info!(
                 reason,

@@ -113,6 +113,7 @@ impl NodeLoop {
             sink,
             watched,
             place,
+            patience: watcher.patience,
         });
         self.report_need_of_previous();
         Ok(())

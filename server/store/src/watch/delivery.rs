@@ -317,6 +317,9 @@ impl Hub {
             watch.credit -= i64::try_from(made.credit_bytes).unwrap_or(i64::MAX);
         }
         watch.last_sent = now;
+        if let Some(event) = made.part.events.last() {
+            watch.last_event = watch.last_event.max(event.revision());
+        }
         true
     }
 

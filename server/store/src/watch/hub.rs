@@ -205,6 +205,11 @@ impl Hub {
                 .progress_ms
                 .map(|ms| Duration::from_millis(ms.max(MIN_PROGRESS_MS).into())),
             last_sent: now,
+            last_event: match begin.start {
+                Start::From(next) => Revision(next.0.saturating_sub(1)),
+                Start::Snapshot(at) => at,
+            },
+            is_patient: false,
             timer: Time::NEVER,
             credit: begin.request.credit_bytes.into(),
             is_metered: true,

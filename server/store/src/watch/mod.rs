@@ -38,6 +38,7 @@
 //! delivery.rs     sends parts to watches with credit             parts.rs   a group's parts: filter, size
 //! catching_up.rs  windows of history, pages of snapshots         groups.rs  watches with the same request
 //! index.rs        finds the ranges that contain a key            slots.rs   a table with stable ids
+//! parting.rs      the last progress of watches, and those that outlast a time without a leader
 //! reader.rs       reads records, windows and pages from history and the LSM store
 //! recent.rs       recent events and previous records in memory
 //! feeding.rs      passes batches and windows to the hub, and reads previous records in steps
@@ -60,6 +61,7 @@ mod groups;
 mod hub;
 mod index;
 mod large_parts;
+mod parting;
 mod parts;
 mod phases;
 mod places;

@@ -18,6 +18,10 @@ pub(super) struct Watch {
     /// Time without a part after which progress is sent.
     pub(super) progress: Option<Duration>,
     pub(super) last_sent: Time,
+    /// Revision of the last event that it has received, or the one before its start.
+    pub(super) last_event: Revision,
+    /// It stays while its node has no leader.
+    pub(super) is_patient: bool,
     /// Time of the next check.
     pub(super) timer: Time,
     /// Bytes that the client accepts; negative if the last part exceeded the credit.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Gate, Outage};
-use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_core::internal::{Gate, Handshake, Input, Outage, Output};
+use raftkv_protocol::{Consistency, ErrorCode, KeySpan, Request, WatchRequest};
 
 use super::steps::{
-    Cluster, Moves, add_held, assert_refuses_at_once, code, config, ends_of_watches, found, get, joiner,
+    Cluster, Moves, add_held, assert_refuses_at_once, code, config, ends_of_watches, found, get, has, joiner,
     name, put, three_and, write,
 };
 
@@ -20,6 +20,20 @@ fn wait_for(cluster: &mut Cluster, machine: usize, expected: Gate) {
     cluster.run_until(&format!("{expected:?}"), |cluster| {
         gate(cluster, machine) == expected
     });
+}
+
+fn handshake(cluster: &Cluster, machine: usize) -> Handshake {
+    gate(cluster, machine).handshake(cluster.node(machine).is_starting())
+}
+
+/// A ready cluster with the key `k`, and a follower that has been cut off for long enough to close its gate.
+fn with_leaderless_node(seed: u64) -> (Cluster, usize) {
+    let mut cluster = Cluster::ready(seed);
+    let apart = cluster.follower();
+    write(&mut cluster, apart, "k");
+    cluster.isolate(apart);
+    wait_for(&mut cluster, apart, Gate::Leaderless);
+    (cluster, apart)
 }
 
 fn assert_serves_stale_reads(cluster: &mut Cluster, machine: usize) {
@@ -63,21 +77,158 @@ fn r160_a_node_without_a_leader_closes_its_gate_after_the_time_of_an_election() 
 }
 
 #[test]
-fn r160_a_follower_whose_disk_hangs_closes_its_gate_until_the_disk_returns() {
-    let mut cluster = Cluster::ready(2);
+fn r160_patient_requests_wait_for_a_leader_until_their_deadline() {
+    let (mut cluster, apart) = with_leaderless_node(7);
+    let requests = [put("late", "v"), get("k", Consistency::Linearizable)];
+    let short = requests
+        .clone()
+        .map(|request| cluster.ask_patiently(apart, request, 7 * SECOND));
+    let long = requests.map(|request| cluster.ask_patiently(apart, request, 20 * SECOND));
+    assert_refuses_at_once(&mut cluster, apart, ErrorCode::NoLeader);
+    assert_serves_stale_reads(&mut cluster, apart);
+    let codes = |cluster: &Cluster, tokens: [_; 2]| tokens.map(|token| cluster.answer(token).map(code));
+    cluster.run_for(6 * SECOND);
+    assert_eq!(codes(&cluster, short), [None; 2]);
+    cluster.run_for(2 * SECOND);
+    assert_eq!(codes(&cluster, short), [Some(Some(ErrorCode::NoLeader)); 2]);
+    cluster.rejoin(apart);
+    assert_eq!(long.map(|token| code(&cluster.wait(token))), [None; 2]);
+}
+
+#[test]
+fn r160_patient_writes_outlast_a_partition_that_has_only_just_begun() {
+    let mut cluster = Cluster::ready(8);
+    let apart = cluster.follower();
+    cluster.isolate(apart);
+    let mut writes = Vec::new();
+    for number in 0..25 {
+        cluster.run_for(cluster.settings(apart).raft.heartbeat_interval * 4);
+        writes.push(cluster.ask_patiently(apart, put(&format!("k{number}"), "v"), 20 * SECOND));
+    }
+    assert!(cluster.forwards.is_empty(), "a write was sent into the partition");
+    cluster.rejoin(apart);
+    for token in writes {
+        assert_eq!(code(&cluster.wait(token)), None);
+    }
+}
+
+#[test]
+fn r160_a_patient_watch_begins_without_a_leader() {
+    let (mut cluster, apart) = with_leaderless_node(9);
+    cluster.take_unanswered(apart);
+    let token = cluster.ask_patiently(
+        apart,
+        Request::Watch(WatchRequest::new(KeySpan::all())),
+        7 * SECOND,
+    );
+    let [Output::BeginWatch(begin)] = &cluster.take_unanswered(apart)[..] else {
+        panic!("the watch has got {:?}", cluster.answer(token));
+    };
+    let applied = cluster.node(apart).store().unwrap().revision();
+    assert_eq!((begin.token, begin.header.revision), (token, applied));
+}
+
+#[test]
+fn r161_a_write_that_was_cancelled_or_has_timed_out_is_never_proposed() {
+    let (mut cluster, apart) = with_leaderless_node(10);
+    let [cancelled, kept] =
+        ["cancelled", "kept"].map(|key| cluster.ask_patiently(apart, put(key, "v"), 20 * SECOND));
+    cluster.ask_patiently(apart, put("expired", "v"), SECOND);
+    cluster.tell(apart, Input::Cancelled([cancelled].into()));
+    cluster.run_for(SECOND);
+    cluster.rejoin(apart);
+    assert_eq!(code(&cluster.wait(kept)), None);
+    assert_eq!(code(&cluster.wait(cancelled)), Some(ErrorCode::NoLeader));
+    assert!(!has(&mut cluster, apart, "cancelled") && !has(&mut cluster, apart, "expired"));
+}
+
+#[test]
+fn r161_a_cancelled_write_that_returns_from_the_leader_is_not_sent_again() {
+    let mut cluster = Cluster::ready(11);
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.kill(leader);
+    let token = cluster.ask_patiently(follower, put("cancelled", "v"), 20 * SECOND);
+    assert_eq!(
+        (cluster.forwards.get(&token), cluster.answer(token)),
+        (Some(&1), None)
+    );
+    cluster.tell(follower, Input::Cancelled([token].into()));
+    assert_eq!(code(&cluster.wait(token)), Some(ErrorCode::NoLeader));
+    assert_eq!(cluster.forwards[&token], 1);
+}
+
+#[test]
+fn r162_a_restarted_node_answers_no_handshake_until_it_has_caught_up_or_was_alone_for_a_minute() {
+    for is_alone in [false, true] {
+        let (mut cluster, apart) = with_leaderless_node(12);
+        assert_eq!(handshake(&cluster, apart), Handshake::Answer);
+        cluster.kill(apart);
+        cluster.start(apart);
+        for _ in 0..59 {
+            assert_eq!(handshake(&cluster, apart), Handshake::Wait);
+            cluster.run_for(SECOND);
+        }
+        if !is_alone {
+            cluster.rejoin(apart);
+        }
+        cluster.run_for(2 * SECOND);
+        cluster.run_until("it answers", |cluster| {
+            handshake(cluster, apart) == Handshake::Answer
+        });
+        assert_eq!(cluster.node(apart).has_caught_up(), !is_alone);
+    }
+}
+
+/// A cluster in which the disk of a follower has stalled. Its leader sends up to `appends` unacknowledged messages.
+fn with_stalled_follower(appends: usize) -> (Cluster, usize, usize) {
+    let mut configs = Vec::from_iter((1..=3).map(|number| config(number, &[1, 2, 3])));
+    configs
+        .iter_mut()
+        .for_each(|config| config.raft.max_inflight_appends = appends);
+    let mut cluster = Cluster::ready_with(configs, 2);
     let (leader, stalled) = (cluster.leader().unwrap(), cluster.follower());
     write(&mut cluster, stalled, "k");
     cluster.stall_disk(stalled);
-    write(&mut cluster, leader, "missed");
-    wait_for(&mut cluster, stalled, Gate::Stalled);
+    (cluster, leader, stalled)
+}
+
+#[test]
+fn r160_a_follower_whose_log_is_stuck_serves_while_it_applies_entries() {
+    let (mut cluster, leader, stalled) = with_stalled_follower(1024);
+    for number in 0..10 {
+        write(&mut cluster, leader, "other");
+        cluster.run_for(2 * SECOND);
+        assert_eq!(gate(&cluster, stalled), Gate::Open);
+        write(&mut cluster, stalled, &format!("k{number}"));
+        assert!(has(&mut cluster, stalled, &format!("k{number}")));
+    }
     assert!(!cluster.node(stalled).status(cluster.now).ready);
-    assert_eq!(ends_of_watches(&mut cluster, stalled), 1);
+    assert_eq!(ends_of_watches(&mut cluster, stalled), 0);
+}
+
+#[test]
+fn r160_a_follower_whose_disk_hangs_closes_its_gate_until_the_disk_returns() {
+    let (mut cluster, leader, stalled) = with_stalled_follower(4);
+    (0..10).for_each(|_| write(&mut cluster, leader, "missed"));
+    cluster.run_for(6 * SECOND);
+    assert_eq!(
+        (gate(&cluster, stalled), handshake(&cluster, stalled)),
+        (Gate::Stalled, Handshake::Wait)
+    );
+    assert!(!cluster.node(stalled).status(cluster.now).ready);
     assert_refuses_at_once(&mut cluster, stalled, ErrorCode::NotServing);
+    let patient = cluster.ask_patiently(stalled, put("k", "refused"), 7 * SECOND);
+    assert_eq!(
+        cluster.answer(patient).and_then(code),
+        Some(ErrorCode::NotServing)
+    );
     assert_serves_stale_reads(&mut cluster, stalled);
+    cluster.run_for(10 * SECOND);
+    assert_eq!(ends_of_watches(&mut cluster, stalled), 1);
 
     cluster.resume_disk(stalled);
     cluster.run_until("all nodes are ready", Cluster::all_ready);
-    assert_eq!(gate(&cluster, stalled), Gate::Open);
+    wait_for(&mut cluster, stalled, Gate::Open);
     write(&mut cluster, stalled, "after");
 }
 

@@ -1,6 +1,7 @@
 //! Calls, leases and locks while leaders and majorities are lost.
 
 mod locks;
+mod no_leader;
 
 use std::time::Duration;
 
@@ -173,7 +174,7 @@ fn renewals_do_not_wait_for_a_leader_that_is_cut_off() {
         );
 
         cluster.network().isolate(third);
-        let mut proposed = new.keep_alive(id).await;
+        let mut proposed = new.requiring_leader().keep_alive(id).await;
         assert_eq!(
             in_time(proposed.next::<Done>()).await.unwrap_err().code,
             Code::Unavailable

@@ -5,12 +5,12 @@ mod costs;
 use std::time::Duration;
 
 use raftkv_etcd::messages::*;
-use raftkv_etcd::{COMPACTED, Channel, Code};
+use raftkv_etcd::{COMPACTED, Channel};
 use raftkv_harness::{Cluster, Deadline, Links, block_on, eventually, get, ok};
 use raftkv_server::Server;
 use raftkv_server::config::Config;
 
-use super::{Etcd, WATCH, filled, message, next, wait_for_metric};
+use super::{Etcd, filled, message, next, wait_for_metric};
 use crate::start_nodes;
 
 fn from(revision: i64) -> WatchCreateRequest {
@@ -106,61 +106,6 @@ fn one_connection_carries_many_streams_whose_watches_end_with_it() {
         wait_for_metric(&cluster, "raftkv_watches 1000");
     });
     wait_for_metric(&cluster, "raftkv_watches 0");
-}
-
-#[test]
-fn only_streams_that_require_a_leader_end_with_no_leader() {
-    let mut cluster = start_nodes(2);
-    block_on(async {
-        let plain = Etcd::of(&cluster, 0).await;
-        let mut strict = plain.clone();
-        strict.0.metadata.insert("hasleader", "true".parse().unwrap());
-        let streams = [
-            (plain.watch(from(0)).await, "request timed out"),
-            (strict.watch(from(0)).await, "no leader"),
-        ];
-        cluster.node_mut(1).kill9();
-        for (mut stream, text) in streams {
-            let status = stream.next::<WatchResponse>().await.unwrap_err();
-            assert_eq!(
-                (status.code, status.to_string()),
-                (Code::Unavailable, format!("etcdserver: {text}"))
-            );
-        }
-        // The first connection has got GOAWAY.
-        let plain = Etcd::of(&cluster, 0).await;
-        let mut strict = plain.clone();
-        strict.0.metadata.insert("hasleader", "true".parse().unwrap());
-        assert_eq!(
-            strict.0.stream(WATCH, &Empty {}).await.unwrap_err().message,
-            "etcdserver: no leader"
-        );
-        let mut renewals = plain
-            .0
-            .stream("/etcdserverpb.Lease/LeaseKeepAlive", &Lease { id: 1 })
-            .await
-            .unwrap();
-        assert_eq!(
-            renewals.next::<LeaseResponse>().await.unwrap_err().code,
-            Code::Unavailable
-        );
-        let status: StatusResponse = plain.call("Maintenance/Status", Empty {}).await.unwrap();
-        assert_eq!(
-            (status.leader, status.errors),
-            (0, vec!["etcdserver: no leader".to_owned()])
-        );
-        plain
-            .range(RangeRequest {
-                serializable: true,
-                ..filled()
-            })
-            .await;
-    });
-    let health = |query| raftkv_harness::get(&cluster.url(0, query)).status;
-    assert_eq!(
-        [health("/health"), health("/health?serializable=true")],
-        [503, 200]
-    );
 }
 
 #[test]

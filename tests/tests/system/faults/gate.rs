@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 use raftkv_etcd::messages::{PutRequest, PutResponse, RangeRequest, RangeResponse};
 use raftkv_etcd::{Channel, Code};
@@ -30,11 +31,17 @@ fn connect(port: u16) -> TcpStream {
 struct Http2(TcpStream);
 
 impl Http2 {
-    /// Returns `None` if the node closes the connection without an answer.
-    fn open(port: u16) -> Option<Http2> {
+    /// Sends the client's part of the handshake.
+    fn greet(port: u16) -> Http2 {
         let mut client = Http2(connect(port));
         let preface_and_settings = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
         client.0.write_all(preface_and_settings).expect("a connection");
+        client
+    }
+
+    /// Returns `None` if the node closes the connection without an answer.
+    fn open(port: u16) -> Option<Http2> {
+        let mut client = Http2::greet(port);
         client.frame(SETTINGS).map(|_| client)
     }
 
@@ -121,13 +128,24 @@ impl Clients {
     }
 }
 
-/// Returns the node, after it has sent its clients away and kept new ones out.
-fn assert_gate_closes(row: Row) -> Patient {
+fn admit(row: Row) -> Patient {
     let server = Program::Raftkv(Binaries::get().server.clone());
-    let mut patient = Patient::admit(server, (row, Victim::Follower), &std::env::temp_dir());
+    Patient::admit(server, (row, Victim::Follower), &std::env::temp_dir())
+}
+
+/// Returns the node, after it has sent its clients away and closed the connections of new ones.
+fn assert_gate_closes(row: Row) -> Patient {
+    let mut patient = admit(row);
     let (http, native) = patient.ports();
     let mut clients = Clients::open(http[0], native[0]);
     patient.fall_sick();
+    assert_keeps_out(&mut clients, &patient);
+    assert!(Http2::open(http[0]).is_none(), "gRPC gets no connection");
+    patient
+}
+
+fn assert_keeps_out(clients: &mut Clients, patient: &Patient) {
+    let (http, native) = patient.ports();
     clients.assert_sent_away();
     assert_eq!(
         clients.0.reset_of_a_call(),
@@ -135,7 +153,6 @@ fn assert_gate_closes(row: Row) -> Patient {
         "REFUSED_STREAM"
     );
 
-    assert!(Http2::open(http[0]).is_none(), "gRPC gets no connection");
     let refusal = head_of(&mut connect(http[0]), "/get?key=k");
     assert!(
         refusal.contains(" 503 ") && refusal.contains("Connection: close"),
@@ -150,18 +167,14 @@ fn assert_gate_closes(row: Row) -> Patient {
         .output()
         .expect("kvctl runs")
         .into());
-    patient
-}
-
-fn assert_gate_opens_again(patient: &Patient) {
-    patient.resume_disk();
-    let (http, _) = patient.ports();
-    eventually("gRPC gets a connection", || Http2::open(http[0]).is_some());
 }
 
 #[test]
 fn a_damaged_node_sends_its_clients_away_until_it_is_repaired() {
-    assert_gate_opens_again(&assert_gate_closes(Row::Damaged));
+    let patient = assert_gate_closes(Row::Damaged);
+    patient.resume_disk();
+    let (http, _) = patient.ports();
+    eventually("gRPC gets a connection", || Http2::open(http[0]).is_some());
 }
 
 #[test]
@@ -175,16 +188,41 @@ fn a_removed_node_sends_its_clients_away() {
 }
 
 #[test]
-fn a_node_whose_disk_hangs_sends_its_clients_away_and_serves_stale_reads() {
-    let patient = assert_gate_closes(Row::HangingDisk);
+fn a_node_whose_disk_hangs_serves_until_it_misses_entries_and_then_only_stale_reads() {
+    let mut patient = admit(Row::HangingDisk);
     let (http, native) = patient.ports();
+    let mut clients = Clients::open(http[0], native[0]);
+    patient.fall_sick();
+    block_on(async {
+        // Its log has been stuck for 5 s now.
+        let (channel, until) = (grpc(http[0]).await, Deadline::seconds(2));
+        while !until.has_passed() {
+            put(&channel).await.expect("the node serves");
+            assert_eq!(clients.2.failure_of_a_read(Consistency::Linearizable), None);
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    });
+
+    // The leader sends at most 16 MiB that the node has not acknowledged.
+    let (healthy, value) = (HttpClient::new(http[1], PATIENCE), "v".repeat(1 << 20));
+    for _ in 0..20 {
+        eventually("a write", || {
+            healthy
+                .set("large", &value)
+                .is_ok_and(|reply| reply.status == 200)
+        });
+    }
+    assert_keeps_out(&mut clients, &patient);
+    let mut waiting = Http2::greet(http[0]);
     assert_eq!(
         Native::open(native[0]).failure_of_a_read(Consistency::Stale),
         None
     );
     let stale = HttpClient::new(http[0], PATIENCE).get_path("/get?key=k&consistency=stale");
     assert_eq!(stale.unwrap().status, 200);
-    assert_gate_opens_again(&patient);
+    // The client has not had to connect again, so it is back at once.
+    patient.resume_disk();
+    assert!(waiting.frame(SETTINGS).is_some());
 }
 
 async fn grpc(port: u16) -> Channel {
@@ -219,10 +257,12 @@ fn a_node_without_a_quorum_sends_its_clients_away_once_and_then_serves_stale_rea
     };
     block_on(async {
         // That is longer than any connection stays after it was sent away.
-        let (channel, until) = (grpc(http).await, Deadline::seconds(1));
+        let (reader, until) = (grpc(http).await, Deadline::seconds(1));
+        let mut channel = reader.clone();
+        channel.metadata.insert("grpc-timeout", "100m".parse().unwrap());
         while !until.has_passed() {
-            assert_eq!(put(&channel).await.err(), Some(Code::Unavailable));
-            let read: RangeResponse = channel.call("/etcdserverpb.KV/Range", &stale).await.unwrap();
+            assert_eq!(put(&channel).await.err(), Some(Code::DeadlineExceeded));
+            let read: RangeResponse = reader.call("/etcdserverpb.KV/Range", &stale).await.unwrap();
             assert_eq!(read.kvs[0].value, "v");
             assert!(head_of(&mut http1, "/get?key=k").contains(" 503 "));
             assert_eq!(

@@ -2,7 +2,8 @@
 //! or is full.
 //!
 //! Such a node still has a sound state, so it answers stale reads. Everything else would wait in vain, and its watches
-//! would be silent. So it ends them, and refuses each call that needs the leader.
+//! would be silent. So it ends them, and refuses each call that needs the leader. If it merely lacks a leader, no other
+//! node may be better, so it keeps the requests and watches of patient clients (R160).
 
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{RoleName, Time};
 
 use super::Formed;
+use crate::replica::reading::reads::Wanted;
 use crate::replica::shared::mode::Gate;
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::{Hop, Output};
@@ -18,6 +20,10 @@ use crate::replica::{Hop, Output};
 /// Time that a follower with stuck work leaves its leader to report the same. If the disks of A, B and C stall together,
 /// no node is better than another, and the clients of B and C would only crowd at the leader A.
 const LEADER_REPORTS_WITHIN: Duration = Duration::from_millis(500);
+
+/// Time without a leader after which a node that has never caught up takes gRPC connections. A snapshot of the last
+/// survivor must remain possible after its restart.
+pub(super) const LONGEST_START_ALONE: Duration = Duration::from_secs(60);
 
 const LEADERLESS: &str =
     "this node has had no leader for a while, and may miss changes; watch through another node";
@@ -50,6 +56,21 @@ impl Formed {
         self.gate
     }
 
+    /// See [`Replica::is_starting`](crate::internal::Replica::is_starting).
+    pub(in crate::replica) fn is_starting(&self) -> bool {
+        self.starting_until.is_some() && !mutant("starting_node_takes_connections")
+    }
+
+    /// Ends the start when the node has caught up, or has been alone for too long. A node that has a leader may take any
+    /// time to catch up.
+    pub(super) fn follow_start(&mut self, now: Time, is_caught_up: bool) {
+        self.starting_until = match self.starting_until {
+            _ if is_caught_up => None,
+            Some(_) if self.core.has_leader(now) => Some(now.after(LONGEST_START_ALONE)),
+            until => until.filter(|until| now < *until),
+        };
+    }
+
     /// The failure of all watches, and of the calls that need the leader; `None`: the gate is open.
     pub(super) fn closed_because(&self) -> Option<Failure> {
         let (code, message) = match self.gate {
@@ -62,7 +83,7 @@ impl Formed {
         Some(Failure::new(code, message))
     }
 
-    /// Finds out whether the node follows its cluster. If not, it ends all that waits for the leader.
+    /// Finds out whether the node follows its cluster. If not, it ends what cannot wait for the leader.
     pub(super) fn keep_gate(&mut self, now: Time, out: &mut Outbox) {
         self.following = self.following_at(now);
         let is_full = self.core.space.is_full() && !mutant("full_node_keeps_its_clients");
@@ -73,6 +94,9 @@ impl Formed {
             Following::Yes | Following::Electing(_) => Gate::Open,
         };
         let before = std::mem::replace(&mut self.gate, gate);
+        if matches!(self.following, Following::Electing(_) | Following::Leaderless) && gate.admits_clients() {
+            self.begin_patient_watches(now, out);
+        }
         let Some(failure) = self.closed_because() else {
             return;
         };
@@ -82,16 +106,18 @@ impl Formed {
             }
             out.push(Output::EndWatches(failure.clone()));
         }
-        let writes = match gate {
-            Gate::Leaderless => self.writes.take_unproposed(),
+        let is_leaderless = gate == Gate::Leaderless;
+        let writes = match is_leaderless {
+            true => self
+                .writes
+                .take_unproposed(|ticket| is_full || !ticket.is_patient()),
             // A renewal needs no disk (R106), and its client may have no time left to find another node.
-            _ => self.writes.take_all_but_renewals(),
+            false => self.writes.take_all_but_renewals(),
         };
         let reads = self
             .reads
-            .take_waiting()
-            .into_iter()
-            .map(|ticket| (ticket, false));
+            .take_waiting(|read| !(is_leaderless && read.ticket.is_patient()));
+        let reads = reads.into_iter().map(|read| (read.ticket, false));
         for (ticket, is_write) in reads.chain(writes.into_iter().map(|ticket| (ticket, true))) {
             let refusal = match (gate, ticket.hop) {
                 // The forwarding node tries again when it knows the real leader.
@@ -107,6 +133,19 @@ impl Formed {
                 (_, Hop::First) => self.core.refusal(failure.code, &failure.message),
             };
             out.answer(ticket, refusal);
+        }
+    }
+
+    /// Begins the patient watches from the present without a confirmation. As in etcd, the present is what this node has applied.
+    fn begin_patient_watches(&mut self, now: Time, out: &mut Outbox) {
+        if !self.starting.knows_users(&self.core, now) || self.core.store.is_within_entry() {
+            return;
+        }
+        let watches = self
+            .reads
+            .take_waiting(|read| read.ticket.is_patient() && matches!(read.wanted, Wanted::Watch(_)));
+        for watch in watches {
+            self.answer_read(now, watch, out);
         }
     }
 
@@ -127,7 +166,7 @@ impl Formed {
         }
     }
 
-    /// Returns whether this follower can neither store nor apply entries, while its leader works. A leader
+    /// Returns whether this follower cannot apply entries, while its leader works. A leader
     /// instead gives way if another voter can do better.
     fn is_left_behind(&self, now: Time) -> bool {
         planted!("stalled_follower_keeps_its_clients" => return false);

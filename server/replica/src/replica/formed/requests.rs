@@ -1,11 +1,14 @@
 //! Passes requests to the parts that serve them, and ends them if this node must not serve.
 
+use std::collections::BTreeSet;
+
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
     Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request, RosterRequest, ScrubCommand,
 };
 use raftkv_raft::Time;
+use raftkv_raft::simulation::planted;
 
 use super::Formed;
 use super::gatekeeper::Following;
@@ -20,7 +23,7 @@ use crate::replica::shared::mode::Gate;
 use crate::replica::shared::outbox::{Asked, Outbox, Ticket};
 use crate::replica::writing::forwarding::Forwarded;
 use crate::replica::writing::writes::WaitingWrite;
-use crate::replica::{Hop, LogEvent, Output};
+use crate::replica::{Hop, LogEvent, Output, Token};
 use crate::store::{PREFETCHED_AT_ONCE, PageNumber, PageOutcome};
 
 impl Formed {
@@ -98,8 +101,10 @@ impl Formed {
                 self.take_page_request(now, ticket, AskedPage::History(history, options.client), out)
             }
             Request::Watch(watch) => match self.closed_because() {
-                Some(end) => out.answer(ticket, self.core.refusal(end.code, &end.message)),
-                None => {
+                Some(end) if !(self.gate == Gate::Leaderless && ticket.is_patient()) => {
+                    out.answer(ticket, self.core.refusal(end.code, &end.message));
+                }
+                _ => {
                     let read = watches::take_request(&self.core, ticket, watch, out);
                     read.into_iter().for_each(|read| self.reads.push(read));
                 }
@@ -168,6 +173,20 @@ impl Formed {
                     kept_bytes: 0,
                 });
             }
+        }
+    }
+
+    /// Makes sure that writes whose clients have gone are not proposed later. A client that has given up on `put k 1` may
+    /// have written `k 2` through another node (R161).
+    pub(super) fn cancel(&mut self, now: Time, tokens: &BTreeSet<Token>, out: &mut Outbox) {
+        planted!("cancelled_write_proposed" => return);
+        self.forwards.never_repeat(now, tokens);
+        for ticket in self
+            .writes
+            .take_unproposed(|ticket| tokens.contains(&ticket.token()))
+        {
+            let message = "the client has cancelled the request; nothing was proposed";
+            out.answer(ticket, self.core.refusal(ErrorCode::NoLeader, message));
         }
     }
 

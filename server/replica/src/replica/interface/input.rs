@@ -22,9 +22,10 @@ impl Replica {
                 request,
                 hop,
                 deadline,
+                patience,
                 read,
             } => {
-                let ticket = self.out.issue(token, hop, deadline);
+                let ticket = self.out.issue(token, hop, deadline, patience);
                 self.request(
                     now,
                     Asked {

@@ -44,6 +44,17 @@ impl Replica {
         }
     }
 
+    /// Returns whether the node has yet to catch up for the first time. That also ends after a minute without a leader (R162).
+    #[must_use]
+    pub fn is_starting(&self) -> bool {
+        match &self.phase {
+            // A removed node only waits for its operator.
+            Phase::Newcomer(newcomer) => !newcomer.rejoining.is_removed(),
+            Phase::Creating { .. } => true,
+            Phase::Formed(formed) => formed.is_starting(),
+        }
+    }
+
     /// Returns whether the node was a member, and has lost its log. Its cluster then serves without it.
     fn is_rejoining(&self) -> bool {
         match &self.phase {

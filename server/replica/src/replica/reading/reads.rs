@@ -129,6 +129,8 @@ pub(crate) struct Reads {
     /// Not later than the first timeout of a read.
     until: Time,
     readiness: Readiness,
+    /// Whether a voter asks for a read index regularly, as a learner does.
+    measures_lag: bool,
     /// An empty batch whose allocation is used again.
     spare: Vec<PendingRead>,
 }
@@ -144,6 +146,7 @@ impl Reads {
             asked_at: Time(0),
             until: Time::NEVER,
             readiness: Readiness::Wanted,
+            measures_lag: false,
             spare: Vec::new(),
         }
     }
@@ -165,6 +168,16 @@ impl Reads {
         self.readiness == Readiness::CaughtUp
     }
 
+    /// Begins or ends to ask for a read index without a read.
+    pub(crate) fn measure_lag(&mut self, is_wanted: bool) {
+        self.measures_lag = is_wanted;
+    }
+
+    /// The highest read index that waits to be applied.
+    pub(crate) fn awaited_index(&self) -> Option<Index> {
+        self.confirmed.back().map(|(index, _)| *index)
+    }
+
     /// Time at which a read can time out, or the next batch can be confirmed.
     pub(crate) fn next_deadline(&self, core: &Core) -> Time {
         match core.raft.leader() {
@@ -178,7 +191,7 @@ impl Reads {
         let is_wanted = !self.gathering.is_empty() || self.readiness == Readiness::Wanted;
         let interval = match core.raft.leader() == Some(core.raft.id()) {
             true => (!core.raft.configuration().learners.is_empty()).then_some(LEADER_INTERVAL),
-            false => (!core.is_voter()).then_some(LEARNER_INTERVAL),
+            false => (self.measures_lag || !core.is_voter()).then_some(LEARNER_INTERVAL),
         };
         if let Some(interval) = interval
             && !is_wanted
@@ -256,13 +269,13 @@ impl Reads {
         self.confirmed.pop_front().map(|(_, batch)| batch.reads)
     }
 
-    /// Removes the reads of all clients. Their batches stay, because the node's own readiness can depend on one.
-    pub(crate) fn take_waiting(&mut self) -> Vec<Ticket> {
+    /// Removes some reads of clients. Their batches stay, because the node's own readiness can depend on one.
+    pub(crate) fn take_waiting(&mut self, is_taken: impl Fn(&PendingRead) -> bool) -> Vec<PendingRead> {
         let asked = self.asked.iter_mut().map(|batch| &mut batch.reads);
         let confirmed = self.confirmed.iter_mut().map(|(_, batch)| &mut batch.reads);
         let batches = asked.chain(confirmed).chain([&mut self.gathering]);
-        let reads = batches.flat_map(|reads| reads.drain(..));
-        reads.map(|read| read.ticket).collect()
+        let taken = batches.flat_map(|reads| reads.extract_if(.., |read| is_taken(read)));
+        taken.collect()
     }
 
     /// Removes the reads that have timed out. Also returns how many of them, the first ones, were not confirmed.
@@ -317,8 +330,8 @@ impl Reads {
 
     /// Ends all reads, because they can not be confirmed any more.
     pub(crate) fn end(&mut self, core: &Core, explanation: &str, out: &mut Outbox) {
-        for ticket in self.take_waiting() {
-            out.answer(ticket, core.refusal(ErrorCode::NotServing, explanation));
+        for read in self.take_waiting(|_| true) {
+            out.answer(read.ticket, core.refusal(ErrorCode::NotServing, explanation));
         }
         self.readiness = Readiness::Wanted;
         self.asked.clear();

@@ -10,7 +10,7 @@ use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write, Write
 
 use crate::cold_files::FilesChecked;
 use crate::membership::Membership;
-use crate::replica::shared::input::ReadOptions;
+use crate::replica::shared::input::{Patience, ReadOptions};
 use crate::replica::shared::space::Measurement;
 use crate::replica::types::carried::PartOutcome;
 use crate::replica::{
@@ -215,7 +215,7 @@ pub(super) fn input_of(event: Event, read: impl FnOnce(Token) -> ReadOptions) ->
         Shutdown {}
     }
         Event::Request { token, request, hop, deadline } => {
-            Input::Request { token, request, hop, deadline, read: read(token) }
+            Input::Request { token, request, hop, deadline, patience: Patience::Election, read: read(token) }
         }
         Event::PartTaken { from, snapshot, taken } => Input::PartTaken { from, snapshot, taken: outcome_of(taken) },
         Event::FreeSpace { bytes } => Input::FreeSpace(Measurement::of_free(bytes)),

@@ -1,5 +1,7 @@
 //! Inputs of a replica.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{Address, NodeId, PeerMessage, Request, Revision};
@@ -28,8 +30,12 @@ pub enum Input {
         request: Request,
         hop: Hop,
         deadline: Time,
+        patience: Patience,
         read: ReadOptions,
     },
+    /// The clients of these writes have gone. Those that have not left for the log or the leader never will (R161). Each
+    /// still gets its answer.
+    Cancelled(BTreeSet<Token>),
     /// A message of another node, in a released form.
     Peer(PeerMessage),
     /// Any other message of another node.
@@ -150,6 +156,16 @@ pub enum Handled {
     /// The replica cannot repair the damage in [`Input::StateDamaged`] or [`Input::FetchDamaged`]. Repairs are off, it
     /// is the only voter, or it has not applied the damaged entries. The driver stops it if it cannot go on.
     Unrepairable,
+}
+
+/// How long a request waits at a node that has no leader (R160).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Patience {
+    /// For the time of an ordinary election. Its client then tries another node, as our own clients do.
+    #[default]
+    Election,
+    /// Until its deadline, as in etcd, whose clients may have no other address and repeat no write.
+    Deadline,
 }
 
 /// The parts of a read that its released [`Request`] cannot carry.

@@ -70,15 +70,42 @@ pub enum Gate {
     Opening,
     /// It refuses all requests. A new member counts as [`Outage::Unformed`] until it has applied its own admission.
     Closed(Outage),
-    /// Its disk hangs while its leader works. It answers only stale reads.
+    /// It cannot apply entries, because its disk hangs, while its leader works. It answers only stale reads.
     Stalled,
     /// Its disk is full, so it cannot follow the log (R104). It answers only stale reads.
     Full,
-    /// It has had no leader for longer than an ordinary election. It answers only stale reads.
+    /// It has had no leader for longer than an ordinary election. It answers stale reads, and lets patient requests wait.
     Leaderless,
 }
 
+/// What becomes of a new gRPC connection. Its client sends calls to each endpoint that has answered the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handshake {
+    /// The node serves the connection.
+    Answer,
+    /// The node stays silent until it serves, as a starting etcd does. After each closed connection, a client would pause
+    /// for longer, up to two minutes.
+    Wait,
+    /// The node closes the connection. etcd would have exited in this state.
+    Close,
+}
+
 impl Gate {
+    /// Decides about a new gRPC connection (R162). `is_starting` is [`Replica::is_starting`](crate::internal::Replica::is_starting).
+    #[must_use]
+    pub fn handshake(self, is_starting: bool) -> Handshake {
+        match self {
+            Gate::Open | Gate::Leaderless if !is_starting => Handshake::Answer,
+            Gate::Closed(Outage::Unformed) if !is_starting => Handshake::Close,
+            Gate::Open
+            | Gate::Leaderless
+            | Gate::Opening
+            | Gate::Stalled
+            | Gate::Closed(Outage::Unformed | Outage::Restoring) => Handshake::Wait,
+            Gate::Full | Gate::Closed(_) => Handshake::Close,
+        }
+    }
+
     /// Returns whether new connections may stay. A node without a leader cannot know whether the others have one. If they
     /// have none, its stale reads are the best that a client can get.
     #[must_use]

@@ -5,8 +5,9 @@ use std::time::Duration;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, Request, Response, Revision};
 use raftkv_raft::Time;
+use raftkv_raft::simulation::mutant;
 
-use super::input::ReadOptions;
+use super::input::{Patience, ReadOptions};
 use super::waits::Jobs;
 use crate::replica::types::output::Output;
 use crate::replica::{Hop, LogEvent, Token};
@@ -17,6 +18,7 @@ use crate::replica::{Hop, LogEvent, Token};
 pub(crate) struct Ticket {
     token: Token,
     pub(crate) hop: Hop,
+    patience: Patience,
     /// Time at which the request times out.
     pub(crate) deadline: Time,
     /// Time until which the request waits for a leader.
@@ -29,9 +31,17 @@ impl Ticket {
         self.token
     }
 
-    /// Starts the wait for a leader. It lasts `leader_wait`, or until the deadline.
+    /// Returns whether the request waits for a leader until its deadline.
+    pub(crate) fn is_patient(&self) -> bool {
+        self.patience == Patience::Deadline && !mutant("patient_request_refused_early")
+    }
+
+    /// Starts the wait for a leader. It lasts `leader_wait` unless the request is patient, and ends at the deadline.
     pub(crate) fn start_leader_wait(&mut self, now: Time, leader_wait: Duration) {
-        self.leader_deadline = self.deadline.min(now.after(leader_wait));
+        self.leader_deadline = match self.is_patient() {
+            true => self.deadline,
+            false => self.deadline.min(now.after(leader_wait)),
+        };
     }
 }
 
@@ -82,11 +92,12 @@ impl Outbox {
     }
 
     /// Issues the ticket of a request that has arrived.
-    pub(crate) fn issue(&mut self, token: Token, hop: Hop, deadline: Time) -> Ticket {
+    pub(crate) fn issue(&mut self, token: Token, hop: Hop, deadline: Time, patience: Patience) -> Ticket {
         self.waiting += 1;
         Ticket {
             token,
             hop,
+            patience,
             deadline,
             leader_deadline: deadline,
         }

@@ -15,6 +15,7 @@
 use std::time::Duration;
 
 use raftkv_raft::Time;
+use raftkv_raft::simulation::mutant;
 
 /// Time without progress from which work counts as stuck, unless the election time-out asks for more.
 const STUCK_AFTER: Duration = Duration::from_secs(5);
@@ -139,11 +140,13 @@ impl Waits {
         self.steps[Work::LogWrite as usize].is_some_and(|(_, since)| now.since(since) >= self.limit)
     }
 
-    /// Returns whether the node has been unable to store or to apply entries for `margin` beyond the limit.
+    /// Returns whether the node has applied no entry for `margin`, and has been unable to store or to apply entries for
+    /// `margin` beyond the limit. A stuck log alone is no failure, because a follower applies entries before its disk has them.
     pub(crate) fn holds_up_entries(&self, now: Time, margin: Duration) -> bool {
-        let is_stuck = |(_, since)| now.since(since) >= self.limit + margin;
-        self.steps[Work::LogWrite as usize].is_some_and(is_stuck)
-            || self.steps[Work::Apply as usize].is_some_and(is_stuck)
+        let waited =
+            |work: Work| self.steps[work as usize].map_or(Duration::ZERO, |(_, since)| now.since(since));
+        let (log, apply) = (waited(Work::LogWrite), waited(Work::Apply));
+        (apply >= margin || mutant("gate_closes_on_a_forecast")) && log.max(apply) >= self.limit + margin
     }
 
     /// The start of the oldest read that a lagging follower waits for.

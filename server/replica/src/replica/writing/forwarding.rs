@@ -3,7 +3,7 @@
 //!
 //! The answer to a write waits until this node has applied it, so that the client's next local read sees it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_protocol::internal::Reason;
@@ -183,6 +183,15 @@ impl Forwards {
             if let Forwarded::Write(write) = request {
                 write.ticket.deadline = write.ticket.deadline.min(until);
                 self.until = self.until.min(write.ticket.deadline);
+            }
+        }
+    }
+
+    /// Ends the wait of these writes for a leader, so that one that comes back is not sent again.
+    pub(crate) fn never_repeat(&mut self, now: Time, tokens: &BTreeSet<Token>) {
+        for token in tokens {
+            if let Some(Forwarded::Write(write)) = self.sent.get_mut(token) {
+                write.ticket.leader_deadline = now;
             }
         }
     }

@@ -31,6 +31,10 @@ use surveys::Surveys;
 /// Time after which an attempt to reach the leader is repeated, unless a leader becomes known before that.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
+/// Number of missing heartbeats after which a follower keeps patient writes until it hears a leader again. A write that is
+/// sent into a partition has an unknown outcome, whereas one that stays here can still succeed.
+const MISSED_HEARTBEATS: u32 = 3;
+
 /// A write that was not proposed yet.
 #[derive(Debug)]
 pub(crate) struct WaitingWrite {
@@ -191,15 +195,14 @@ impl Writes {
         }
     }
 
-    /// Removes all writes that were not proposed.
-    pub(crate) fn take_unproposed(&mut self) -> Vec<Ticket> {
-        let fresh = std::mem::take(&mut self.fresh).into_iter();
-        let parked = std::mem::take(&mut self.parked).into_iter();
+    /// Removes some of the writes that were neither proposed nor promised.
+    pub(crate) fn take_unproposed(&mut self, is_taken: impl Fn(&Ticket) -> bool) -> Vec<Ticket> {
+        let is_taken = |write: &WaitingWrite| is_taken(&write.ticket);
+        let fresh = self.fresh.extract_if(.., |write| is_taken(write));
         fresh
-            .chain(self.admission.take_all())
-            .chain(parked)
-            .chain(self.renewals.take())
-            .chain(self.surveys.take_all())
+            .chain(self.admission.take(is_taken))
+            .chain(self.parked.extract_if(.., |write| is_taken(write)))
+            .chain(self.surveys.take(is_taken))
             .map(|write| write.ticket)
             .collect()
     }
@@ -309,8 +312,18 @@ impl Writes {
             Some(_) => self.take_batch(now),
             None => std::mem::take(&mut self.fresh),
         };
+        let longest_silence = core.config.raft.heartbeat_interval * MISSED_HEARTBEATS;
+        let is_silent = core.raft.leader_contact(now) > Some(longest_silence);
+        planted!("write_sent_to_a_silent_leader" => let is_silent = false);
         for write in batch {
-            match (core.leader_address(), write.ticket.hop) {
+            let leader = core
+                .leader_address()
+                .filter(|_| !(is_silent && write.ticket.is_patient()));
+            match (leader, write.ticket.hop) {
+                // The leader would give it a millisecond.
+                (_, Hop::First) if write.ticket.deadline <= now => {
+                    out.answer(write.ticket, core.no_leader_in_time())
+                }
                 // A leader with an older build would close the connection, with all other requests on it.
                 (Some(_), Hop::First)
                     if write.command.encoded().len() > Limits::default().request_bytes
@@ -333,6 +346,11 @@ impl Writes {
     /// Proposes as many writes as the work in the log and the flush rate allow.
     fn admit(&mut self, core: &mut Core, now: Time, flush: Option<FlushRate>, out: &mut Outbox) {
         let mut batch = self.take_batch(now);
+        // A write that returns from a scan or from an earlier term can be late (R161).
+        for write in batch.extract_if(.., |write| write.ticket.deadline <= now) {
+            let message = "the request timed out before its turn; nothing was proposed, retry";
+            out.answer(write.ticket, core.refusal(ErrorCode::NoLeader, message));
+        }
         self.renewals.promise(core, now, &mut batch, out);
         let version = core.members.version();
         for write in batch.extract_if(.., |write| write.command.cluster_version() > version) {
@@ -502,7 +520,8 @@ impl Writes {
 
     /// Ends the writes that wait for a leader, because this node has none any more.
     pub(crate) fn end_unproposed(&mut self, core: &Core, explanation: &str, out: &mut Outbox) {
-        for ticket in self.take_unproposed() {
+        let promised = self.renewals.take().map(|write| write.ticket);
+        for ticket in self.take_unproposed(|_| true).into_iter().chain(promised) {
             out.answer(ticket, core.refusal(ErrorCode::NotServing, explanation));
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, KeySpan, PartKind, Previous, Revision, WatchRequest, WhenSlow};
+use raftkv_protocol::{ErrorCode, Failure, KeySpan, PartKind, Previous, Revision, WatchRequest, WhenSlow};
 
 use super::world::{World, request};
 use crate::watch::{ConnectionId, HubSettings, Start};
@@ -31,6 +31,41 @@ fn a_live_watch_gets_what_its_range_holds_and_nothing_else() {
         world.clients[&one].parts,
         [PartKind::Progress, PartKind::Changes, PartKind::Changes]
     );
+}
+
+#[test]
+fn r160_only_the_lack_of_a_leader_spares_a_patient_watch() {
+    let mut world = world();
+    let [patient, other] = [(); 2].map(|()| world.begin(1, request(KeySpan::all()), now_on(&world)));
+    world.hub.make_patient(patient);
+    world.act(|hub, _, out| hub.send_away(&Failure::new(ErrorCode::NoLeader, ""), out));
+    world.set("k", "v");
+    assert_eq!(world.clients[&patient].events, 1);
+    assert!(world.clients[&other].ended.is_some());
+    world.act(|hub, _, out| hub.send_away(&Failure::new(ErrorCode::NotServing, ""), out));
+    assert!(world.clients[&patient].ended.is_some());
+}
+
+#[test]
+fn r163_a_watch_that_is_sent_away_gets_progress_if_it_wants_any_and_only_above_its_last_event() {
+    let mut world = world();
+    let watches =
+        [("quiet", Some(60_000)), ("quiet", None), ("busy", Some(60_000))].map(|(key, progress_ms)| {
+            let request = WatchRequest {
+                progress_ms,
+                ..request(KeySpan::one(key.as_bytes()))
+            };
+            world.begin(1, request, now_on(&world))
+        });
+    world.set("quiet", "v");
+    world.set("busy", "v");
+    world.act(|hub, _, out| hub.send_away(&Failure::new(ErrorCode::NotServing, ""), out));
+    let last_parts = watches.map(|id| *world.clients[&id].parts.last().unwrap());
+    assert_eq!(
+        last_parts,
+        [PartKind::Progress, PartKind::Changes, PartKind::Changes]
+    );
+    assert_eq!(world.clients[&watches[0]].next, world.history.head + 1);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Input, ReadOptions};
+use raftkv_core::internal::{Input, Patience, ReadOptions};
 use raftkv_core::replica::Hop;
 use raftkv_protocol::Request;
 
@@ -54,6 +54,7 @@ impl World {
             request,
             hop,
             deadline,
+            patience: Patience::Election,
             read: ReadOptions::default(),
         };
         self.handle(id, event);

@@ -376,7 +376,7 @@ impl WatchThread {
             Order::MemtableFlushed(name, bytes) => self.hub.written(connection(name), bytes),
             Order::Closed(name) => self.hub.closed(connection(name), out),
             Order::Hurry(revision) => self.hub.end_snapshots_before(revision, out),
-            Order::EndAll(failure) => self.hub.end_all(&failure, out),
+            Order::EndAll(failure) => self.hub.send_away(&failure, out),
             Order::Replaced(revision) => self.hub.jump(revision),
         }
         Ok(())

@@ -3,6 +3,7 @@
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Deadline, PATIENCE, block_on};
 
+use super::no_leader::wait_until_leaderless;
 use super::{Etcd, filled, in_time, message, next_change, start_with_proxies};
 use crate::start_nodes;
 
@@ -42,15 +43,19 @@ fn after_an_outage_only_the_keys_of_running_calls_stay_in_the_queue() {
         let [(moved, first_try), (_, cancelled), (_, patient)] = calls.try_into().unwrap();
         // This write follows the answers to the three on their connection.
         cut_off.put("other", "").await;
-        let mut watch = cut_off.watch(message!(WatchCreateRequest { key: "idle" })).await;
+        let mut watch = cut_off
+            .requiring_leader()
+            .watch(message!(WatchCreateRequest { key: "idle" }))
+            .await;
         cluster.network().isolate(follower);
         cancelled.abort();
         first_try.abort();
         let second_try = healthy.lock(moved);
         healthy.call::<Done>("Lease/LeaseRevoke", holder).await.unwrap();
         let held = second_try.await.unwrap().unwrap().key;
-        // The outage lasts until the node has ended its watches.
+        // The outage lasts until the node has given up on its leader.
         watch.next::<Done>().await.unwrap_err();
+        wait_until_leaderless(&cluster, follower);
 
         let mut queue = healthy
             .watch(message!(WatchCreateRequest {

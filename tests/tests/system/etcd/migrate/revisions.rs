@@ -56,6 +56,11 @@ fn a_hold_excludes_other_writers_until_it_is_abandoned() {
     put_leased(&from, "k-leased", 7, 900);
     follow(&from, &to);
     assert_eq!(to.set(0, "k", "own").status, 503);
+    let held = raftkv_harness::post(&to.url(0, "/v3/kv/put"), r#"{"key":"aw=="}"#);
+    assert!(
+        held.status == 503 && held.body.to_string().contains("kvctl migrate --finish"),
+        "{held:?}"
+    );
     assert_refused(&finish(&from, &to, &[]), "--abandon");
     assert_refused(&finish_with(&from, &to, &["-p", "k"]), "--abandon");
     assert_refused(&finish_with(&to, &to, &[]), "another etcd cluster");

@@ -317,16 +317,22 @@ impl Admission {
         refused.map(|queued| (queued.write, reason)).collect()
     }
 
-    /// Removes all writes, oldest first.
-    pub(super) fn take_all(&mut self) -> Vec<WaitingWrite> {
-        let mut all: Vec<_> = std::mem::take(&mut self.queues).into_values().flatten().collect();
-        all.sort_unstable_by_key(|queued| queued.number);
-        all.into_iter().map(|queued| queued.write).collect()
+    /// Removes some writes, oldest first.
+    pub(super) fn take(&mut self, is_taken: impl Fn(&WaitingWrite) -> bool) -> Vec<WaitingWrite> {
+        let mut taken = Vec::new();
+        self.queues.retain(|_, queue| {
+            let mut list = Vec::from(std::mem::take(queue));
+            taken.extend(list.extract_if(.., |queued| is_taken(&queued.write)));
+            *queue = list.into();
+            !queue.is_empty()
+        });
+        taken.sort_unstable_by_key(|queued| queued.number);
+        taken.into_iter().map(|queued| queued.write).collect()
     }
 
-    /// Like [`Admission::take_all`], and forgets the work in the log.
+    /// Removes all writes, oldest first, and forgets the work in the log.
     pub(super) fn reset(&mut self) -> Vec<WaitingWrite> {
         self.window = Window::default();
-        self.take_all()
+        self.take(|_| true)
     }
 }

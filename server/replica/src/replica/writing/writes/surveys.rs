@@ -67,11 +67,10 @@ impl Surveys {
         self.tombstones >= MANY_TOMBSTONES || buggify("ranges are surveyed")
     }
 
-    /// Removes all writes.
-    pub(super) fn take_all(&mut self) -> impl Iterator<Item = WaitingWrite> + use<> {
-        std::mem::take(&mut self.under_way)
-            .into_values()
-            .map(|survey| survey.write)
+    /// Removes some writes.
+    pub(super) fn take(&mut self, is_taken: impl Fn(&WaitingWrite) -> bool) -> Vec<WaitingWrite> {
+        let taken = self.under_way.extract_if(.., |_, survey| is_taken(&survey.write));
+        taken.map(|(_, survey)| survey.write).collect()
     }
 }
 
@@ -88,7 +87,7 @@ impl Writes {
 
     /// Treats all writes whose ranges are being scanned like new ones, because the store was replaced.
     pub(in crate::replica) fn survey_again(&mut self) {
-        for write in self.surveys.take_all() {
+        for write in self.surveys.take(|_| true) {
             self.push(write);
         }
     }

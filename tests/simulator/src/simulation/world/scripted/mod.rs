@@ -22,7 +22,7 @@ use std::io::Write;
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use raftkv_core::internal::{Input, Output, ReadOptions, Replica, Restart, Start};
+use raftkv_core::internal::{Input, Output, Patience, ReadOptions, Replica, Restart, Start};
 use raftkv_core::life::Purpose;
 use raftkv_core::replica::{Hop, NodeConfig, Token};
 use raftkv_protocol::{Presence, Request, Response};
@@ -315,6 +315,24 @@ impl Cluster {
         way: (Hop, Duration),
         read: ReadOptions,
     ) -> Token {
+        self.enqueue_as(machine, request, way, (Patience::Election, read))
+    }
+
+    /// Sends a request that waits for a leader until its time-out, as those of the etcd API do.
+    pub fn ask_patiently(&mut self, machine: usize, request: Request, timeout: Duration) -> Token {
+        let options = (Patience::Deadline, ReadOptions::default());
+        let token = self.enqueue_as(machine, request, (Hop::First, timeout), options);
+        self.settle(machine);
+        token
+    }
+
+    fn enqueue_as(
+        &mut self,
+        machine: usize,
+        request: Request,
+        way: (Hop, Duration),
+        (patience, read): (Patience, ReadOptions),
+    ) -> Token {
         self.next_token += 1;
         let (token, hop, deadline) = (Token(self.next_token), way.0, self.now.after(way.1));
         if let Some(process) = &mut self.world.machines[machine].process {
@@ -327,6 +345,7 @@ impl Cluster {
                 request,
                 hop,
                 deadline,
+                patience,
                 read,
             },
         );

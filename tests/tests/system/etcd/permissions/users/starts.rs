@@ -4,10 +4,10 @@ use std::io::{Read, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raftkv_etcd::Status;
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Cluster, Deadline, Kvctl, PATIENCE, agent, block_on, eventually, get, ok, post};
 use raftkv_protocol::{Consistency, Request, Speaker};
+use serde_json::Value;
 
 use super::enable;
 use crate::etcd::{Etcd, WATCH, filled, message};
@@ -16,12 +16,7 @@ use crate::start_nodes;
 
 const HISTORY: &str = "/v1/watch?prefix=&start_revision=1";
 
-fn serializable() -> RangeRequest {
-    RangeRequest {
-        serializable: true,
-        ..filled()
-    }
-}
+const SERIALIZABLE: &str = r#"{"key":"aw==","serializable":true}"#;
 
 /// Starts a node, and waits only until its port is open.
 fn start(cluster: &mut Cluster, node: usize) {
@@ -84,12 +79,15 @@ fn assert_shows_nothing(cluster: &Cluster, node: usize) {
             let url = cluster.url(node, path);
             scope.spawn(move || assert!(!shows_secret(&url), "{path}"));
         }
-        block_on(async {
-            let etcd = Etcd::of(cluster, node).await;
-            let range = etcd.call::<RangeResponse>("KV/Range", serializable());
-            let (range, has_event) = tokio::join!(range, receives_event(&etcd));
-            assert!(range.is_err() && !has_event, "{range:?} {has_event}");
-        });
+        // gRPC gets no connection before the node has caught up.
+        let watch = r#"{"create_request":{"key":"aw==","start_revision":1}}"#;
+        for (path, body) in [("/v3/kv/range", SERIALIZABLE), ("/v3/watch", watch)] {
+            let request = agent().post(cluster.url(node, path)).header("Grpc-Timeout", "3S");
+            scope.spawn(move || {
+                let text = request.send(body).unwrap().body_mut().read_to_string().unwrap();
+                assert!(text.contains("code") && !text.contains("value"), "{text}");
+            });
+        }
     });
 }
 
@@ -147,20 +145,17 @@ fn a_call_that_arrives_before_the_users_is_served_by_them() {
     });
     (0..2).for_each(|node| cluster.node(node).pause());
     start(&mut cluster, 2);
-    block_on(async {
-        let etcd = Etcd::of(&cluster, 2).await.with_token(&token);
-        let put = etcd.call::<PutResponse>("KV/Put", message!(PutRequest { key: "k" }));
-        // The answer to this later call shows that the first one has arrived.
-        let resume = async {
-            let status = etcd.call::<StatusResponse>("Maintenance/Status", Empty {});
-            status.await.expect("a status");
-            (0..2).for_each(|node| cluster.node(node).resume());
-        };
-        // An election can take longer than the call waits.
-        if let (Err(status), ()) = tokio::join!(put, resume) {
-            assert_eq!(status.code, raftkv_etcd::Code::Unavailable, "{status:?}");
-        }
+    let request = agent()
+        .post(cluster.url(2, "/v3/kv/put"))
+        .header("authorization", &token);
+    let put = std::thread::spawn(|| request.send(r#"{"key":"aw=="}"#).unwrap().status());
+    eventually("the call has arrived", || {
+        put.is_finished() || cluster.node(2).metric("raftkv_requests_waiting") > Some(0.0)
     });
+    (0..2).for_each(|node| cluster.node(node).resume());
+    // An election can take longer than the call waits.
+    let status = put.join().unwrap();
+    assert!(status == 200 || status == 503, "{status}");
 }
 
 #[test]
@@ -254,26 +249,33 @@ fn a_node_that_waits_for_its_admission_claims_nothing_and_takes_no_grpc_client()
     assert!(watch.line(Deadline::after(PATIENCE)).contains("secret"));
 
     // A gRPC client uses an endpoint as soon as that answers its preface.
-    let first_byte = || {
-        let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
-        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    let mut stream = std::net::TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).unwrap();
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    let mut is_answered_within = |time| {
+        stream.set_read_timeout(Some(time)).unwrap();
         stream.read_exact(&mut [0]).is_ok()
     };
-    assert!(!first_byte());
+    assert!(!is_answered_within(Duration::from_secs(3)));
     ok(both.run(&["member", "add", "n2", "--token", &token, "--timeout=60s"]));
-    eventually("the node takes gRPC clients", first_byte);
+    assert!(is_answered_within(PATIENCE));
 }
 
-/// The revision, the value of `k` and the number of members, from the node's own state.
-async fn reported(cluster: &Cluster, node: usize) -> Result<(i64, Vec<u8>, usize), Status> {
-    let etcd = Etcd::of(cluster, node).await;
-    let status: StatusResponse = etcd.call("Maintenance/Status", Empty {}).await?;
-    let list = MemberListRequest { linearizable: false };
-    let members: MemberListResponse = etcd.call("Cluster/MemberList", list).await?;
-    let range: RangeResponse = etcd.call("KV/Range", serializable()).await?;
-    let revision = status.header.expect("a header").revision;
-    Ok((revision, range.kvs[0].value.to_vec(), members.members.len()))
+/// The revision, the value of `k` in base64, and the number of members, from the node's own state.
+fn reported(cluster: &Cluster, node: usize) -> (Value, Value, usize) {
+    let call = |path, body| {
+        let reply = post(&cluster.url(node, path), body);
+        assert_eq!(reply.status, 200, "{reply:?}");
+        reply.body
+    };
+    let revision = call("/v3/maintenance/status", "{}")["header"]["revision"].take();
+    let members = call("/v3/cluster/member/list", "{}")["members"]
+        .as_array()
+        .map_or(0, Vec::len);
+    (
+        revision,
+        call("/v3/kv/range", SERIALIZABLE)["kvs"][0]["value"].take(),
+        members,
+    )
 }
 
 #[test]
@@ -300,9 +302,9 @@ fn a_restarted_node_reports_nothing_older_than_before() {
                 remove.await.unwrap();
             }
             etcd.range(filled()).await;
-            reported(&cluster, node).await.unwrap()
+            reported(&cluster, node)
         });
-        assert_eq!((&before.1[..], before.2), (&b"new"[..], 3));
+        assert_eq!((before.1.as_str(), before.2), (Some("bmV3"), 3));
         match is_graceful {
             true => cluster.stop(node),
             // The promise holds after one second without writes; the rest is for a slow disk.
@@ -310,7 +312,7 @@ fn a_restarted_node_reports_nothing_older_than_before() {
         }
         cluster.kill9_all();
         start(&mut cluster, node);
-        assert_eq!(block_on(reported(&cluster, node)), Ok(before));
+        assert_eq!(reported(&cluster, node), before);
         cluster.kill9_all();
         cluster.start_all();
         cluster.wait_until_ready();
