@@ -71,10 +71,17 @@ impl Shrinking {
         self.keep_if_failing(candidate);
     }
 
-    /// Removes random faults one by one.
+    /// Removes the faults and the loads that have no steps, one by one.
     fn simplify_plan(&mut self) {
-        let simpler: [fn(&mut Plan); 9] = [
+        let simpler: [fn(&mut Plan); 16] = [
             |plan| plan.buggify = false,
+            |plan| plan.watches.watchers = 0,
+            |plan| plan.scrub.interval_us = None,
+            |plan| (plan.jobs.history_pause_us, plan.jobs.archive_pause_us) = (0, 0),
+            |plan| plan.backup_pause_us = 0,
+            |plan| plan.visit_pause_us = 0,
+            |plan| plan.flood = None,
+            |plan| plan.impostor_of = None,
             |plan| plan.network.lost_ppm = 0,
             |plan| plan.network.doubled_ppm = 0,
             |plan| plan.network.reordered_ppm = 0,
