@@ -76,6 +76,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an entry of an older term is committed by counting replicas (R27)",
     ),
     (
+        "read_request_waits_for_the_disk",
+        "a node whose disk has hung since an election serves no read, and keeps its clients (R160)",
+    ),
+    (
         "X02_vote_before_sync",
         "a vote is answered before it is durable (R1)",
     ),

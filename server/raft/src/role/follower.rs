@@ -234,13 +234,13 @@ impl Follower {
         }
         let sent_as = shared.fresh_read_id();
         self.reads.sent(id, sent_as, now, &shared.config);
-        shared.send(leader, Message::ReadIndexRequest { id: sent_as });
+        ask(shared, leader, sent_as);
         if self.reads.wants_witnesses() {
             let configuration = shared.configurations.committed(shared.commit());
             let mut witnesses = configuration.members();
             witnesses.retain(|node| configuration.is_voter(*node) && ![leader, shared.id].contains(node));
             for witness in witnesses {
-                shared.send(witness, Message::ReadIndexRequest { id: sent_as });
+                ask(shared, witness, sent_as);
             }
         }
         Ok(())
@@ -327,7 +327,7 @@ impl Follower {
         if let Some(leader) = self.leader {
             for id in due.retried {
                 mark("forwarded read repeated");
-                shared.send(leader, Message::ReadIndexRequest { id });
+                ask(shared, leader, id);
             }
         }
     }
@@ -418,4 +418,12 @@ fn take_in(shared: &mut Shared, mut entries: Vec<Entry>) {
         shared.truncate(first.id.index);
     }
     shared.append(entries);
+}
+
+/// Sends a request for a read index. Like the answer to a heartbeat, it waits for no disk. Otherwise a node whose disk has
+/// hung since an election would neither serve a read nor notice that it falls behind.
+fn ask(shared: &mut Shared, to: NodeId, id: ReadId) {
+    let request = Message::ReadIndexRequest { id };
+    planted!("read_request_waits_for_the_disk" => return shared.send(to, request));
+    shared.send_at_once(to, request);
 }

@@ -233,6 +233,24 @@ fn r160_a_follower_whose_disk_hangs_closes_its_gate_until_the_disk_returns() {
 }
 
 #[test]
+fn r160_a_former_leader_whose_disk_hangs_serves_reads() {
+    let mut cluster = Cluster::ready(12);
+    let stalled = cluster.leader().unwrap();
+    cluster.stall_disk(stalled);
+    write(&mut cluster, stalled, "first");
+    // It learns the term of its successor, but cannot store it.
+    cluster.run_until("it has handed over", |cluster| {
+        cluster.leader().is_some_and(|leader| leader != stalled)
+    });
+    let leader = cluster.leader().unwrap();
+    for number in 0..10 {
+        write(&mut cluster, leader, &format!("k{number}"));
+        assert!(has(&mut cluster, stalled, &format!("k{number}")));
+        cluster.run_for(SECOND);
+    }
+}
+
+#[test]
 fn r160_no_gate_closes_while_all_disks_hang() {
     let mut cluster = Cluster::ready(3);
     (0..3).for_each(|machine| cluster.stall_disk(machine));

@@ -399,7 +399,7 @@ impl Member {
         let stored = self.disk().hard_state;
         let has_voted_for = |node| (stored.term, stored.vote) == (envelope.term, Some(node));
         let is_durable = match envelope.message {
-            Message::HeartbeatReply { .. } => true,
+            Message::HeartbeatReply { .. } | Message::ReadIndexRequest { .. } => true,
             Message::VoteRequest { .. } => has_voted_for(envelope.from),
             Message::VoteReply {
                 verdict: Verdict::Granted,

@@ -25,8 +25,11 @@ impl Observer {
         let durable_term = self.views[view]
             .durable_hard_state
             .map_or(0, |state| state.term.0);
-        // A reply to a heartbeat makes no promise that a crash could break, so it waits for no disk.
-        let promises = !matches!(message.body, RaftBody::HeartbeatReply { .. });
+        // These two make no promise that a crash could break, so they wait for no disk.
+        let promises = !matches!(
+            message.body,
+            RaftBody::HeartbeatReply { .. } | RaftBody::ReadIndexRequest { .. }
+        );
         if promises && message.term > durable_term {
             let what = format!(
                 "shows term {} while {durable_term} is durable: {:?}",
