@@ -281,6 +281,9 @@ pub struct WorkloadPlan {
     /// Whether operations come in bursts with pauses between them.
     #[serde(default)]
     pub comes_in_bursts: bool,
+    /// Whether two thirds of the clients and half of the watchers behave like those of the etcd API.
+    #[serde(default)]
+    pub holds_connections: bool,
     /// Padding of each value, in bytes.
     pub value_bytes: usize,
     /// Time after which a client abandons an attempt, in microseconds.
@@ -540,6 +543,7 @@ impl Plan {
                 keys: 8,
                 operations_per_second: 20,
                 comes_in_bursts: false,
+                holds_connections: false,
                 value_bytes: 16,
                 timeout_us: 2_000_000,
             },

@@ -49,6 +49,7 @@ pub(super) enum Part {
     Buggify,
     Busy,
     ColdDamage,
+    Connections,
     Crossing,
     Damage,
     Flood,

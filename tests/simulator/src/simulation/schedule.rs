@@ -99,6 +99,11 @@ pub enum Asked {
     LeaseGet,
     /// Local, possibly stale read.
     StaleGet,
+    /// Local read with a limit of staleness.
+    RecentGet {
+        /// The read must see all that was acknowledged longer ago than this, in milliseconds.
+        within_ms: u64,
+    },
     /// Write.
     Put,
     /// Write on the condition that the key is unchanged since this client last saw it.

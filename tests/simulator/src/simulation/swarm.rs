@@ -144,6 +144,11 @@ fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
     plan.impostor_of = profile
         .has(Part::Impostor, extras.u32(..6) == 0)
         .then(|| extras.usize(..plan.nodes));
+    plan.workload.holds_connections = profile.has(Part::Connections, extras.u32(..3) == 0);
+    if plan.workload.holds_connections {
+        // A node must be able to lose its leader for so long within a short fault.
+        plan.leader_wait_us = extras.u64(1..=4) * plan.raft.election_timeout_us;
+    }
     // Visitors have the rights that tenants give them.
     if profile.has(Part::Visitors, plan.tenants.changes_users) {
         plan.visit_pause_us = log_uniform(&mut stream(plan.seed, Stream::Visitors, 1), 2_000, 20_000);
@@ -476,7 +481,10 @@ impl Asked {
             64..69 => Asked::PutAbsent,
             69..77 => Asked::Delete,
             77..82 => Asked::DeleteIf,
-            82..86 => Asked::StaleGet,
+            82..84 => Asked::StaleGet,
+            84..86 => Asked::RecentGet {
+                within_ms: log_uniform(rng, 5, 2_000),
+            },
             86..93 => Asked::PutTtl {
                 ttl_ms: log_uniform(rng, 1, 5_000),
             },

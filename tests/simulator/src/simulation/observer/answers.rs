@@ -18,7 +18,7 @@ pub(crate) struct Invocation {
     pub(crate) condition: Condition,
     /// Range that the operation lists, if any.
     pub(crate) listing: Option<Listing>,
-    /// Highest revision that completed operations had shown when this one began.
+    /// Highest revision that completed operations had shown when this one began, or its limit of staleness before that.
     pub(crate) floor: u64,
 }
 
@@ -90,7 +90,8 @@ impl Observer {
             let what = format!("{invocation:?} read at revision {at}, older than the state it must see");
             self.violate("I16", Some(slot), what);
         }
-        Some(at)
+        // A local read can be ahead of what other clients see.
+        (!matches!(invocation.asked, Asked::RecentGet { .. })).then_some(at)
     }
 
     fn put(

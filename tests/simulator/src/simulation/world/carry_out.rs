@@ -65,6 +65,8 @@ impl World {
         self.check_quarantine(id, &outputs);
         self.check_refusals(id, &outputs);
         self.check_queues(id, &outputs);
+        self.check_patience(id, &outputs);
+        self.keep_connections(id, &outputs);
         for output in outputs.drain(..) {
             if self.is_killed_here(id) {
                 break;

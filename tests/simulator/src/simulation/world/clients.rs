@@ -9,6 +9,7 @@ use raftkv_protocol::{
     Answer, CheckedCommand, Command, Condition, Consistency, ErrorCode, Limits, Request, Response, Revision,
 };
 
+use super::connections::Connection;
 use super::machine::Waiting;
 use super::wire::answer_words;
 use super::{Attempt, Happening, Micros, World};
@@ -64,6 +65,8 @@ pub(super) struct Ongoing {
     pub(super) attempt: Attempt,
     pub(super) attempts: u32,
     pub(super) via: usize,
+    /// The machine that has got the current attempt.
+    to: usize,
     recorded: Option<OperationId>,
 }
 
@@ -73,6 +76,8 @@ struct Client {
     waiting: VecDeque<(Asked, u8, usize)>,
     /// Revision of the last change (`mod_revision`) that this client saw of each key.
     seen: BTreeMap<Bytes, Option<Revision>>,
+    /// `None`: the client chooses a node for each attempt, as our own libraries do.
+    connection: Option<Connection>,
 }
 
 /// Clients of a run, and the properties of their connections.
@@ -90,13 +95,25 @@ pub(super) struct Clients {
     /// The nodes that have served the [checker](Clients::checker), each with the kind of the operation.
     pub(super) checked: Vec<(usize, Asked)>,
     checker_timeout_us: Micros,
+    pub(super) has_connections: bool,
+    /// Whether the [mover](Clients::mover) has yet to be served.
+    pub(super) is_mover_waiting: bool,
+    /// The times from which on higher revisions are known to have been shown, ascending.
+    shown: Vec<(Micros, u64)>,
 }
 
 impl Clients {
     pub(super) fn new(plan: &Plan) -> Clients {
+        let load = &plan.workload;
+        let client = |number: usize| Client {
+            connection: (load.holds_connections && number % 3 != 2)
+                .then(|| Connection::new((number + plan.seed as usize) % plan.nodes, number % 3 == 0)),
+            ..Client::default()
+        };
+        // The mover and the checker send requests only when the cluster must have come to rest.
+        let last = [Client::default(), Client::default()];
         Clients {
-            // The additional client sends requests only when the cluster must have come to rest.
-            clients: (0..=plan.workload.clients).map(|_| Client::default()).collect(),
+            clients: (0..load.clients).map(client).chain(last).collect(),
             rng: stream(plan.seed, Stream::ClientLink, 0),
             plan: plan.workload.clone(),
             lost_ppm: plan.network.client_lost_ppm,
@@ -107,6 +124,9 @@ impl Clients {
             turn_to: (0..plan.nodes).collect(),
             checked: Vec::new(),
             checker_timeout_us: super::settle::checker_timeout_us(plan),
+            has_connections: load.holds_connections,
+            is_mover_waiting: false,
+            shown: Vec::new(),
         }
     }
 
@@ -120,6 +140,16 @@ impl Clients {
         self.clients[client].ongoing.as_mut()
     }
 
+    /// Returns whether a client that holds a connection still waits for this attempt.
+    pub(super) fn waits_patiently(&self, client: usize, attempt: Attempt) -> bool {
+        let this = &self.clients[client];
+        this.connection.is_some()
+            && this
+                .ongoing
+                .as_ref()
+                .is_some_and(|ongoing| ongoing.attempt == attempt)
+    }
+
     pub(super) fn next_attempt(&mut self) -> Attempt {
         self.attempts += 1;
         Attempt(self.attempts)
@@ -130,8 +160,12 @@ impl Clients {
     pub(super) fn begin_anew(&mut self) {
         for client in &mut self.clients {
             self.counts.unknown += u64::from(client.ongoing.is_some());
-            *client = Client::default();
+            *client = Client {
+                connection: client.connection,
+                ..Client::default()
+            };
         }
+        self.shown.clear();
     }
 
     /// Returns the client that checks whether the cluster has come to rest.
@@ -139,8 +173,50 @@ impl Clients {
         self.clients.len() - 1
     }
 
+    /// Returns the client that checks whether a node with a hanging thread serves its clients or sends them away.
+    pub(super) fn mover(&self) -> usize {
+        self.clients.len() - 2
+    }
+
+    /// Gives the mover its first address.
+    pub(super) fn begin_mover(&mut self, address: usize) {
+        let mover = self.mover();
+        self.clients[mover].connection = Some(Connection::new(address, true));
+        (self.has_connections, self.is_mover_waiting) = (true, true);
+    }
+
+    pub(super) fn connection(&mut self, client: usize) -> Option<&mut Connection> {
+        self.clients[client].connection.as_mut()
+    }
+
+    /// Returns all connections, and the addresses to which they can move.
+    pub(super) fn connections(&mut self) -> (impl Iterator<Item = &mut Connection>, &[usize]) {
+        let clients = self.clients.iter_mut();
+        (
+            clients.filter_map(|client| client.connection.as_mut()),
+            &self.turn_to,
+        )
+    }
+
+    /// Returns the revision that an operation must see if it begins now, when `shown` is the highest one shown.
+    fn floor(&mut self, asked: Asked, (now, shown): (Micros, u64), clock_bound_ppm: Option<u64>) -> u64 {
+        if self.shown.last().is_none_or(|(_, known)| *known < shown) {
+            self.shown.push((now, shown));
+        }
+        let Asked::RecentGet { within_ms } = asked else {
+            return shown;
+        };
+        // A slow clock takes an old state for a recent one.
+        let Some(ppm) = clock_bound_ppm else { return 0 };
+        let age_us = within_ms * (1_000_000 + 2 * ppm) / 1000 + 1;
+        let mut earlier = self.shown.iter().rev();
+        earlier
+            .find(|(at, _)| at + age_us < now)
+            .map_or(0, |(_, shown)| *shown)
+    }
+
     fn timeout_us(&self, client: usize) -> Micros {
-        match client == self.checker() {
+        match client >= self.mover() {
             true => self.checker_timeout_us,
             false => self.plan.timeout_us,
         }
@@ -190,6 +266,7 @@ impl World {
             Asked::Get
             | Asked::LeaseGet
             | Asked::StaleGet
+            | Asked::RecentGet { .. }
             | Asked::Put
             | Asked::Delete
             | Asked::PutTtl { .. }
@@ -204,7 +281,10 @@ impl World {
             | Asked::ListAgo { .. }
             | Asked::GetPast { .. } => Condition::Always,
         };
-        let floor = self.observer.shown_revision();
+        let shown = (self.now, self.observer.shown_revision());
+        let floor = self
+            .clients
+            .floor(asked, shown, self.scenario.plan.clock_bound_ppm());
         let listing = self.draw_listing(asked, &key, floor);
         let invocation = Invocation {
             asked,
@@ -220,6 +300,7 @@ impl World {
             attempt,
             attempts: 0,
             via,
+            to: via,
             recorded,
         });
         self.attempt(client);
@@ -235,6 +316,7 @@ impl World {
             }
             Asked::Delete | Asked::DeleteIf => Recorded::Delete { condition },
             Asked::StaleGet
+            | Asked::RecentGet { .. }
             | Asked::PutTtl { .. }
             | Asked::GetTtl
             | Asked::PutOverTtl
@@ -261,11 +343,14 @@ impl World {
     fn attempt(&mut self, client: usize) {
         let timeout_us = self.clients.timeout_us(client);
         let turn_to = &self.clients.turn_to;
-        let Some(ongoing) = &mut self.clients.clients[client].ongoing else {
+        let this = &mut self.clients.clients[client];
+        let Some(ongoing) = &mut this.ongoing else {
             return;
         };
         ongoing.attempts += 1;
-        let to = turn_to[(ongoing.via + ongoing.attempts as usize) % turn_to.len()];
+        let next = turn_to[(ongoing.via + ongoing.attempts as usize) % turn_to.len()];
+        let to = this.connection.map_or(next, |connection| connection.address);
+        ongoing.to = to;
         let attempt = ongoing.attempt;
         let words = [client as u64, attempt.0];
         self.trace.note(self.now, None, Traced::Invoke, words, || {
@@ -288,9 +373,15 @@ impl World {
         let Some(request) = self.request_of(client, attempt) else {
             return;
         };
-        let patience_us = self.clients.timeout_us(client);
+        // A client with a connection cancels its call long before the server's time-out.
+        let factor = if self.clients.connection(client).is_some() {
+            2
+        } else {
+            1
+        };
+        let patience_us = factor * self.clients.timeout_us(client);
         let waiting = Waiting::Client { client, attempt };
-        if self.hand(to, waiting, request, patience_us).is_none() {
+        if !self.connect(client, to) || self.hand(to, waiting, request, patience_us).is_none() {
             self.reply(to, client, attempt, Reply::Unreachable);
         }
     }
@@ -330,6 +421,14 @@ impl World {
                 return Some(Request::Get {
                     key: key.clone(),
                     consistency: Consistency::Stale,
+                });
+            }
+            Asked::RecentGet { within_ms } => {
+                return Some(Request::Get {
+                    key: key.clone(),
+                    consistency: Consistency::StaleWithin {
+                        max_staleness_ms: within_ms,
+                    },
                 });
             }
             Asked::Put | Asked::PutIf | Asked::PutAbsent | Asked::PutOverTtl => Command::Put {
@@ -395,6 +494,7 @@ impl World {
                     if client == self.clients.checker() {
                         self.clients.checked.push((by, invocation.asked));
                     }
+                    self.clients.is_mover_waiting &= client != self.clients.mover();
                     match answer {
                         Answer::Range(page) => self.page_arrived(client, page),
                         answer => self.succeeded(client, answer),
@@ -503,7 +603,12 @@ impl World {
 
     pub(super) fn client_times_out(&mut self, client: usize, attempt: Attempt) {
         let ongoing = self.clients.clients[client].ongoing.as_ref();
-        if ongoing.is_some_and(|ongoing| ongoing.attempt == attempt) {
+        if let Some(&Ongoing { to, .. }) = ongoing.filter(|ongoing| ongoing.attempt == attempt) {
+            if self.clients.connection(client).is_some()
+                && let Some(at) = self.clients.arrival(self.now)
+            {
+                self.queue.push(at, Happening::Cancel { to, client, attempt });
+            }
             let words = [client as u64, attempt.0];
             self.trace.note(self.now, None, Traced::Complete, words, || {
                 format!("client{client} {attempt:?} timed out")

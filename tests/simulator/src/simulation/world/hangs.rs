@@ -100,6 +100,14 @@ impl World {
             .collect()
     }
 
+    /// Returns a machine whose hanging thread must cost no client its service: it either serves, or sends its clients
+    /// away. A hanging lookup holds up only the reads that need it, and closes no gate (docs/reference/nodes.md).
+    pub(super) fn hanging_at_the_gate(&self) -> Option<usize> {
+        let thread = |slot: &usize| Some(self.machines[*slot].process.as_ref()?.hang.as_ref()?.thread);
+        let mut hanging = self.hanging().into_iter();
+        hanging.find(|slot| thread(slot) != Some(Thread::Lookup))
+    }
+
     /// Returns the members without a hang, if some thread hangs and they can do without its node. Otherwise all
     /// hangs end.
     pub(super) fn core_beside_hangs(&mut self) -> Option<Vec<usize>> {

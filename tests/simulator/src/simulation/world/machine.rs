@@ -21,6 +21,7 @@ use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessa
 use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
+use super::connections::Cancelled;
 use super::damage::{Damage, RepairStep};
 use super::hangs::Hang;
 use super::jobs::JobRequest;
@@ -59,6 +60,8 @@ pub(super) enum Waiting {
 /// Running process.
 pub(super) struct Process {
     pub(super) life: Life,
+    /// Time of its start, by the machine's clock.
+    pub(super) started: Time,
     pub(super) node: Replica,
     pub(super) log: Option<Log<SimulatedDisk>>,
     pub(super) reader: Option<LogReader<SimulatedDisk>>,
@@ -94,6 +97,7 @@ pub(super) struct Process {
     pub(super) waiting: BTreeMap<Token, Waiting>,
     /// Forwarded requests without a result yet.
     pub(super) forwards: BTreeSet<Token>,
+    pub(super) cancelled: Vec<Cancelled>,
     pub(super) next_token: u64,
     /// First token that must be refused, because the node knows that its state is damaged.
     pub(super) refuses_from: Option<u64>,
@@ -112,7 +116,7 @@ pub(super) struct Process {
 
 impl Process {
     pub(super) fn new(
-        life: Life,
+        (life, started): (Life, Time),
         node: Replica,
         log: Option<Log<SimulatedDisk>>,
         (store, history): (StoreNumber, History<SimulatedDisk>),
@@ -134,6 +138,7 @@ impl Process {
             cut: None,
             largest_batch: 0,
             life,
+            started,
             node,
             reader: log.as_ref().map(Log::reader),
             log,
@@ -146,6 +151,7 @@ impl Process {
             overdue_polls: 0,
             waiting: BTreeMap::new(),
             forwards: BTreeSet::new(),
+            cancelled: Vec::new(),
             next_token: 1,
             refuses_from: None,
             repair_steps: VecDeque::new(),

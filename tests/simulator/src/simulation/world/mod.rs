@@ -16,6 +16,7 @@
 //! coroutine.rs      suspension of a worker at each file operation
 //! scans.rs          scans held open, historical reads
 //! clients.rs        clients with single-key operations
+//! connections.rs    clients that hold a connection, and move only as the gate says
 //! ranges.rs         clients that list ranges
 //! tenants/          transactions, leases, sessions
 //! watchers.rs       clients that watch keys
@@ -47,6 +48,7 @@ mod backups;
 mod carry_out;
 mod clients;
 mod cold_damage;
+mod connections;
 mod coroutine;
 mod crash_points;
 mod damage;
@@ -199,6 +201,12 @@ enum Happening {
         client: usize,
         attempt: Attempt,
     },
+    /// A client's cancellation of a write arrives at a machine.
+    Cancel {
+        to: usize,
+        client: usize,
+        attempt: Attempt,
+    },
     /// A client receives a reply.
     Reply {
         client: usize,
@@ -295,6 +303,7 @@ impl Happening {
             Happening::Message { to, .. }
             | Happening::Visit(VisitStep::Arrives(to))
             | Happening::Request { to, .. }
+            | Happening::Cancel { to, .. }
             | Happening::Reset { at: to, .. } => Some(*to),
             Happening::Forwarded(request) => Some(request.to),
             Happening::Watch(step) => step.needs_running(),
@@ -511,6 +520,7 @@ impl World {
             Happening::Forwarded(request) => self.forward_arrives(*request),
             Happening::ForwardEnds { at, token, outcome } => self.forward_ends(at, token, *outcome),
             Happening::Request { to, client, attempt } => self.request_arrives(to, client, attempt),
+            Happening::Cancel { to, client, attempt } => self.cancel(to, client, attempt),
             Happening::Reply {
                 client,
                 attempt,

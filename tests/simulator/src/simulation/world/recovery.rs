@@ -248,6 +248,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::Forwarded(_)
         | Happening::ForwardEnds { .. }
         | Happening::Request { .. }
+        | Happening::Cancel { .. }
         | Happening::Reply { .. }
         | Happening::ClientTimeout { .. }
         | Happening::ClientRetry { .. }

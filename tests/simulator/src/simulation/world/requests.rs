@@ -33,6 +33,11 @@ impl World {
             | Waiting::Backup(_) => Hop::First,
             Waiting::Node { .. } => Hop::Last,
         };
+        let is_patient = match waiting {
+            Waiting::Client { client, .. } => self.clients.connection(client).is_some(),
+            Waiting::Watcher(name) => self.watchers.is_patient(name),
+            _ => false,
+        };
         let store = self.machines[to]
             .process
             .as_ref()
@@ -54,7 +59,10 @@ impl World {
             request,
             hop,
             deadline,
-            patience: Patience::Election,
+            patience: match is_patient {
+                true => Patience::Deadline,
+                false => Patience::Election,
+            },
             read: ReadOptions::default(),
         };
         self.handle(id, event);

@@ -66,6 +66,9 @@ impl World {
                 self.isolate_perhaps(&core);
             }
             self.clients.heal(core.clone());
+            if let Some(address) = self.hanging_at_the_gate() {
+                self.clients.begin_mover(address);
+            }
             self.tenants.heal();
         }
         let term = self.highest_term();
@@ -283,6 +286,9 @@ impl World {
                 self.ask(checker, asked, 0, before);
             }
         }
+        if self.clients.is_mover_waiting && self.clients.is_idle(self.clients.mover()) {
+            self.ask(self.clients.mover(), Asked::Get, 0, 0);
+        }
         if !self.can_go_on(&core) {
             self.quorum_is_lost();
             return;
@@ -371,6 +377,11 @@ impl World {
         if self.is_led_from_outside(core) {
             return None;
         }
+        if self.clients.is_mover_waiting {
+            return Some(format!(
+                "a client is neither served nor sent away; threads hang on {hanging:?}"
+            ));
+        }
         let decided = self.observer.decided_configuration();
         if decided.is_some_and(|configuration| configuration.outgoing.is_some()) {
             return Some(format!(
@@ -403,7 +414,8 @@ impl World {
             }
             let status = process.node.status(self.machines[slot].clock.local(self.now));
             let gate = process.node.gate();
-            if !(status.ready && gate == Gate::Open || self.observer.is_accused(slot)) {
+            let is_open = gate == Gate::Open && !process.node.is_starting();
+            if !(status.ready && is_open || self.observer.is_accused(slot)) {
                 return Some(format!(
                     "node{} of the healed core {core:?} is not ready, or its gate is not open: {gate:?}, {:?}",
                     slot + 1,

@@ -191,7 +191,7 @@ impl World {
                 );
                 let has_log = log.is_some();
                 machine.process = Some(Process::new(
-                    life,
+                    (life, local),
                     node,
                     log,
                     (store, history),

@@ -26,6 +26,7 @@ pub(super) enum Order {
         header: Header,
         snapshot: Option<(MemoryView, TwinView)>,
         name: WatchName,
+        is_patient: bool,
     },
     Applied(EventBlock),
     Control(WatchName, WatchControl),
@@ -156,6 +157,7 @@ impl World {
             header,
             snapshot: snapshot.zip(view),
             name,
+            is_patient: self.watchers.is_patient(name),
         };
         self.order(id, order);
     }
@@ -346,11 +348,15 @@ impl WatchThread {
                 header,
                 snapshot,
                 name,
+                is_patient,
             } => {
                 self.header = Some(header);
                 let watch = self
                     .hub
                     .begin_or_resume(now, (&begin, trimmed_before), reader, out)?;
+                if is_patient {
+                    self.hub.make_patient(watch);
+                }
                 self.names.insert(watch, name);
                 self.by_name.insert(name, watch);
                 if let Some((pinned, view)) = snapshot {

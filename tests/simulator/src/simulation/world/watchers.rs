@@ -84,6 +84,8 @@ impl WatchStep {
 struct Watcher {
     view: WatchView,
     attempt: u64,
+    /// The only machine that it uses, if it behaves like a client of the etcd API. Its watch then outlasts a missing leader.
+    only_address: Option<usize>,
     /// Process that serves the watch.
     at: Option<ProcessId>,
     last_heard: Micros,
@@ -101,11 +103,13 @@ pub(super) struct Watchers {
 
 impl Watchers {
     pub(super) fn new(plan: &Plan) -> Watchers {
-        let watcher = |number| {
+        let watcher = |number: usize| {
             let mut rng = stream(plan.seed, Stream::Watch, 1 + number as u64);
             Watcher {
                 view: WatchView::new(draw_wish(plan, &mut rng)),
                 attempt: 0,
+                only_address: (plan.workload.holds_connections && number % 2 == 0)
+                    .then_some(number / 2 % plan.nodes),
                 at: None,
                 last_heard: 0,
                 last_arrival: 0,
@@ -133,6 +137,10 @@ impl Watchers {
 
     pub(super) fn len(&self) -> usize {
         self.watchers.len()
+    }
+
+    pub(super) fn is_patient(&self, name: WatchName) -> bool {
+        self.watchers[name.watcher].only_address.is_some()
     }
 
     /// Returns the watcher, if it is still in this attempt.
@@ -210,11 +218,15 @@ impl World {
         let turn_to = self.clients.turn_to.clone();
         let delay = self.watch_delay();
         let watcher = &mut self.watchers.watchers[number];
-        let to = turn_to[watcher.rng.usize(..turn_to.len())];
+        let any = turn_to[watcher.rng.usize(..turn_to.len())];
+        let to = watcher.only_address.unwrap_or(any);
         watcher.attempt += 1;
         watcher.at = None;
         watcher.last_heard = self.now;
-        watcher.view.asks(floor);
+        // Without a leader, a patient watch begins at the present of its node.
+        watcher
+            .view
+            .asks(if watcher.only_address.is_some() { 0 } else { floor });
         watcher.view.wish.start = match watcher.view.next {
             Some(next) => WatchStart::Revision(Revision(next)),
             None if watcher.rng.bool() => WatchStart::Snapshot,
@@ -271,7 +283,7 @@ impl World {
         let Some(watcher) = self.watchers.of(name) else {
             return;
         };
-        watcher.at = Some(by);
+        let has_begun = watcher.at.replace(by).is_some();
         watcher.last_heard = self.now;
         match response.outcome {
             Ok(Answer::Watch(part)) => {
@@ -284,6 +296,10 @@ impl World {
                 self.observer.violate("I23", Some(by.slot), what);
             }
             Err(failure) => {
+                if has_begun && watcher.only_address.is_some() && failure.code == ErrorCode::NoLeader {
+                    let what = format!("ends a patient watch: {failure}");
+                    self.observer.violate("R160", Some(by.slot), what);
+                }
                 self.observer
                     .watch_ended(by.slot, &watcher.view, &failure, has_unflushed_damage);
                 if matches!(failure.code, ErrorCode::Compacted | ErrorCode::WatchTooSlow) {
