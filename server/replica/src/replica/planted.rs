@@ -4,6 +4,10 @@
 /// [`raftkv_raft::simulation::set_mutant`]. `tests/planted/bugs.txt` names their reproducers.
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "scanned_write_outlives_its_deadline",
+        "a write waits for the scan of its ranges beyond its deadline (I62)",
+    ),
+    (
         "later_leaders_drop_writes",
         "from term 3 on, a leader answers each write with an unknown outcome, and proposes none (I20)",
     ),

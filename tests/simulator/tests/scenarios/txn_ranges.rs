@@ -5,10 +5,12 @@ use raftkv_core::internal::Input;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, Command, Compare, Keys, Op, OpResult, Previous, Relation, Request, Shape, Test, Txn,
+    Answer, Command, Compare, ErrorCode, Keys, Op, OpResult, Previous, Relation, Request, Shape, Test, Txn,
 };
 
-use super::steps::{Cluster, Moves, config, hashes_agree, installs, put, tiny, write_many, write_request};
+use super::steps::{
+    Cluster, Moves, code, config, hashes_agree, installs, put, tiny, write_many, write_request,
+};
 
 const KEYS: Keys<'_> = Keys::Range {
     from: b"key",
@@ -106,6 +108,23 @@ fn a_range_that_takes_long_to_read_delays_no_other_write() {
     assert_eq!(cluster.answer(deletion), None);
     cluster.end_silence_of_base();
     assert!(cluster.wait(deletion).outcome.is_ok());
+}
+
+#[test]
+fn a_write_whose_scan_hangs_times_out_and_its_leader_still_gives_way() {
+    let mut cluster = Cluster::ready(81);
+    let leader = cluster.leader().expect("a leader");
+    cluster.tell(leader, Input::Tombstones { rows: 1 << 20 });
+    cluster.silence_base(leader);
+    let deletion = cluster.ask_within(leader, delete_some(1), Duration::from_millis(500));
+    cluster.run_for(Duration::from_millis(510));
+    assert_eq!(
+        cluster.answer(deletion).map(code),
+        Some(Some(ErrorCode::Overloaded))
+    );
+    cluster.run_until("another node leads", |cluster| {
+        cluster.leader().is_some_and(|other| other != leader)
+    });
 }
 
 #[test]

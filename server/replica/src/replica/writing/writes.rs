@@ -180,7 +180,9 @@ impl Writes {
     /// noted yet.
     fn next_expiry(&self) -> Time {
         if self.fresh.is_empty() {
-            self.parked_until.min(self.proposed_until)
+            self.parked_until
+                .min(self.proposed_until)
+                .min(self.surveys.next_deadline())
         } else {
             Time(0)
         }
@@ -529,6 +531,7 @@ impl Writes {
     /// Ends the writes that have timed out.
     pub(crate) fn poll(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         self.renewals.poll(core, now, out);
+        self.surveys.expire(core, now, out);
         for write in self.take_expired_parked(now) {
             out.answer(write.ticket, core.no_leader_in_time());
         }

@@ -10,13 +10,13 @@
 //!
 //! Only the leader does this: a follower that applies late delays no writes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::{
     ErrorCode, MAX_PAGE_BYTES, MAX_TXN_KEYS, MAX_TXN_RANGE_BYTES, Response, Shape, key_after,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{buggify, mark};
+use raftkv_raft::simulation::{buggify, mark, planted};
 
 use super::room::NO_ROOM_TO_DELETE;
 use super::{WaitingWrite, Writes};
@@ -31,6 +31,8 @@ use crate::store::{
 
 /// Number of tombstones in the LSM store below which every range is short.
 const MANY_TOMBSTONES: u64 = 50_000;
+
+const TIMED_OUT: &str = "timed out while scanning the long ranges of the write; nothing was proposed, retry";
 
 /// The quantity that the scan of a range counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +56,8 @@ struct Survey {
 #[derive(Debug, Default)]
 pub(super) struct Surveys {
     under_way: BTreeMap<PageNumber, Survey>,
+    /// The pages that are still being read for writes that have timed out. They show that scans are stuck.
+    abandoned: BTreeSet<PageNumber>,
     /// Number of tombstones in the LSM store.
     tombstones: u64,
 }
@@ -67,6 +71,30 @@ impl Surveys {
         self.tombstones >= MANY_TOMBSTONES || buggify("ranges are surveyed")
     }
 
+    /// Earliest time at which one of the writes times out.
+    pub(super) fn next_deadline(&self) -> Time {
+        planted!("scanned_write_outlives_its_deadline" => return Time::NEVER);
+        let deadlines = self.under_way.values().map(|survey| survey.write.ticket.deadline);
+        deadlines.min().unwrap_or(Time::NEVER)
+    }
+
+    /// Ends the writes that have timed out. A stalled disk can hold up their page for much longer.
+    pub(super) fn expire(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        if now < self.next_deadline() {
+            return;
+        }
+        for (page, survey) in self
+            .under_way
+            .extract_if(.., |_, survey| survey.write.ticket.deadline <= now)
+        {
+            self.abandoned.insert(page);
+            out.answer(
+                survey.write.ticket,
+                core.refusal(ErrorCode::Overloaded, TIMED_OUT),
+            );
+        }
+    }
+
     /// Removes some writes.
     pub(super) fn take(&mut self, is_taken: impl Fn(&WaitingWrite) -> bool) -> Vec<WaitingWrite> {
         let taken = self.under_way.extract_if(.., |_, survey| is_taken(&survey.write));
@@ -77,16 +105,22 @@ impl Surveys {
 impl Writes {
     /// Returns whether the ranges of some writes are being scanned.
     pub(in crate::replica) fn has_surveys(&self) -> bool {
-        !self.surveys.under_way.is_empty()
+        self.oldest_survey().is_some()
     }
 
     /// The page of a scan that has been in progress for the longest time.
     pub(in crate::replica) fn oldest_survey(&self) -> Option<PageNumber> {
-        self.surveys.under_way.keys().next().copied()
+        let oldest = self.surveys.under_way.keys().next();
+        oldest
+            .into_iter()
+            .chain(self.surveys.abandoned.first())
+            .min()
+            .copied()
     }
 
     /// Treats all writes whose ranges are being scanned like new ones, because the store was replaced.
     pub(in crate::replica) fn survey_again(&mut self) {
+        self.surveys.abandoned.clear();
         for write in self.surveys.take(|_| true) {
             self.push(write);
         }
@@ -181,13 +215,15 @@ impl Writes {
         outcome: PageOutcome,
         out: &mut Outbox,
     ) {
+        self.surveys.abandoned.remove(&page);
         let Some(mut survey) = self.surveys.under_way.remove(&page) else {
             return;
         };
         if survey.write.ticket.deadline <= now {
-            let message =
-                "timed out while scanning the long ranges of the write; nothing was proposed, retry";
-            return out.answer(survey.write.ticket, core.refusal(ErrorCode::Overloaded, message));
+            return out.answer(
+                survey.write.ticket,
+                core.refusal(ErrorCode::Overloaded, TIMED_OUT),
+            );
         }
         if matches!(outcome, PageOutcome::Overtaken) {
             return self.scan(core, survey, out);
