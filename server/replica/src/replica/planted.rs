@@ -8,6 +8,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a write waits for the scan of its ranges beyond its deadline (I62)",
     ),
     (
+        "suspended_leader_leads_on",
+        "a leader that learns of its removal, or of a second process, keeps appending entries (I61)",
+    ),
+    (
         "later_leaders_drop_writes",
         "from term 3 on, a leader answers each write with an unknown outcome, and proposes none (I20)",
     ),

@@ -364,6 +364,12 @@ fn r109_older_copies_of_removed_members_stop_no_present_one() {
     cluster.run_for(WHILE);
     assert!(has(&mut cluster, 2, "k"));
     assert!(cluster.node(2).status(cluster.now).term < 10);
+
+    // One of the copies was the leader when it learned of its removal.
+    let ends = |cluster: &Cluster| [0, 1].map(|machine| cluster.node(machine).raft().unwrap().last());
+    let before = ends(&cluster);
+    cluster.run_for(WHILE);
+    assert_eq!(ends(&cluster), before, "a removed node adds no entries");
 }
 
 #[test]

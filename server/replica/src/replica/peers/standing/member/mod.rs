@@ -103,6 +103,15 @@ impl Peers {
         self.follow_restore(core);
         core.presences.has_known_leader |= core.raft.leader().is_some();
         self.member.is_listed_by_quorum = false;
+        // The timers of a suspended node stand still, so it would never notice that it has no quorum. It would keep
+        // appending entries that advance log time.
+        let is_out = matches!(
+            core.presences.part,
+            Part::Duplicate { .. } | Part::Copy { .. } | Part::Removed
+        );
+        if is_out && !mutant("suspended_leader_leads_on") {
+            raft::internal::step_down(&mut core.raft, now);
+        }
         if !self.may_have_to_wait(core, now) {
             return;
         }
