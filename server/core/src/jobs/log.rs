@@ -1,5 +1,6 @@
 //! Jobs on the Raft log, besides its appends and cuts.
 
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{Fetch, Install};
 
 use crate::disk::Disk;
@@ -21,7 +22,9 @@ pub struct FetchFailure {
 /// # Errors
 /// If the log is damaged, or the disk fails.
 pub fn fetch<D: Disk>(reader: &LogReader<D>, fetch: Fetch) -> Result<Input, Box<FetchFailure>> {
-    match reader.read(fetch.from, fetch.to, fetch.max_bytes) {
+    let from = fetch.from;
+    planted!("fetch_begins_one_entry_late" => let from = fetch.to.min(from.next()));
+    match reader.read(from, fetch.to, fetch.max_bytes) {
         Ok(entries) => Ok(Input::Fetched { fetch, entries }),
         // A cut has overtaken the read.
         Err(LogError::NotInLog { .. }) => Ok(Input::FetchGone(fetch)),

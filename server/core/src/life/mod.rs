@@ -60,6 +60,10 @@ pub use survey::members_in;
 #[cfg(any(test, feature = "simulation"))]
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "fetch_begins_one_entry_late",
+        "a read of the log leaves out the first entry that was asked for (I4)",
+    ),
+    (
         "log_dropped_by_the_repair",
         "a node drops the log after its damaged state (R82)",
     ),

@@ -88,12 +88,18 @@ impl Directory for SimulatedDirectory {
     }
 
     fn open_base(&self, store: StoreNumber) -> Result<TwinBase, StoreError> {
-        Ok(self.bases().entry(store).or_default().clone())
+        let base = self.bases().entry(store).or_default().clone();
+        base.place_on(&self.disk, None);
+        Ok(base)
     }
 
     fn fork_base(&self, current: &TwinBase, store: StoreNumber) -> Result<TwinBase, StoreError> {
-        let (current, disk) = (current.clone(), self.disk.clone());
-        let fork = TwinStores { current, disk }.fork(store)?;
+        let stores = TwinStores {
+            current: current.clone(),
+            disk: self.disk.clone(),
+        };
+        let fork = stores.fork(store)?;
+        fork.place_on(&self.disk, Some(current));
         self.bases().insert(store, fork.clone());
         Ok(fork)
     }

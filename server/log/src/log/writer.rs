@@ -8,6 +8,8 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Weak};
+#[cfg(not(any(test, feature = "simulation")))]
+use std::thread::sleep;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
@@ -16,6 +18,8 @@ use raftkv_raft::{Entry, EntryId, Index, Install, Write, WriteNumber};
 use super::append::Log;
 use super::error::LogError;
 use super::spare::SparePool;
+#[cfg(any(test, feature = "simulation"))]
+use crate::disk::simulated::steps::sleep;
 use crate::disk::{Disk, other_limit};
 
 /// Idle time after which the last batch gets its proof.
@@ -48,9 +52,20 @@ impl Patience {
                     ),
                 }
             }
-            std::thread::sleep(FULL_DISK_PAUSE);
+            sleep(FULL_DISK_PAUSE);
             true
         }
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// Lets the log wait for disk space until the returned value is dropped. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wait_for_space(&mut self) -> Arc<()> {
+        let patience = Arc::new(());
+        self.patience = Patience(Arc::downgrade(&patience));
+        patience
     }
 }
 
@@ -112,8 +127,7 @@ impl LogThread {
         let (queue, waiting) = mpsc::channel();
         let (wake_spares, wake) = mpsc::channel();
         let pool = log.spare_pool();
-        let patience = Arc::new(());
-        log.patience = Patience(Arc::downgrade(&patience));
+        let patience = log.wait_for_space();
         let spares = Builder::new()
             .name("log spares".into())
             .spawn(move || prepare_spares(&pool, &wake))?;

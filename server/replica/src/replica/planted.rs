@@ -4,8 +4,56 @@
 /// [`raftkv_raft::simulation::set_mutant`]. `tests/planted/bugs.txt` names their reproducers.
 pub const MUTANTS: &[(&str, &str)] = &[
     (
+        "commit_stored_ahead_of_its_entries",
+        "a write stores a commit index that refers to its own entries, which a crash can lose (R46)",
+    ),
+    (
+        "write_loses_its_last_entry",
+        "the last entry of each write does not reach the disk (I4)",
+    ),
+    (
+        "candidate_overstates_its_log",
+        "a candidate names its new term as that of its last entry (I61)",
+    ),
+    (
+        "heartbeat_of_the_next_term",
+        "a leader sends its heartbeats in a term that it has not won (I1)",
+    ),
+    (
+        "heartbeat_commits_beyond_the_match",
+        "a heartbeat commits entries that its receiver has not acknowledged (R21)",
+    ),
+    (
+        "append_commits_its_own_entries",
+        "an append announces the end of the leader's log as committed (I9)",
+    ),
+    (
+        "refused_pre_vote_counts",
+        "a node takes each answer to its request for pre-votes as a grant (I61)",
+    ),
+    (
         "scanned_write_outlives_its_deadline",
         "a write waits for the scan of its ranges beyond its deadline (I62)",
+    ),
+    (
+        "forwarded_answer_passed_on_at_once",
+        "a follower acknowledges a forwarded write before it has applied it (I62)",
+    ),
+    (
+        "burst_refused_for_lack_of_space",
+        "puts that only have to wait for the next measurement get `no_space` (I56)",
+    ),
+    (
+        "returned_space_unnoticed",
+        "a node goes by the least free space that it has ever measured (I56)",
+    ),
+    (
+        "history_trimmed_up_to_the_present",
+        "a node deletes more history than the cluster has agreed on (I35)",
+    ),
+    (
+        "client_gets_the_login_key",
+        "the backup of a client contains the key that signs login tokens (I29)",
     ),
     (
         "suspended_leader_leads_on",

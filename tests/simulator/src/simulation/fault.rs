@@ -113,6 +113,14 @@ impl FaultKind {
                 let load = &mut plan.workload;
                 load.operations_per_second = load.operations_per_second.max(rng.u64(20..200));
             }
+            // Half of these runs have disks that the nodes can fill themselves. The reserve is that of a small real volume.
+            FaultKind::LowSpace => {
+                if rng.bool() {
+                    let volume_bytes = log_uniform(rng, 512 << 10, 8 << 20);
+                    (plan.disk.volume_bytes, plan.store.reserve_bytes) =
+                        (Some(volume_bytes), volume_bytes / 8);
+                }
+            }
             // These kinds occur at single moments; `draw` creates them.
             FaultKind::Crash
             | FaultKind::PowerLoss
@@ -138,8 +146,7 @@ impl FaultKind {
             | FaultKind::Wipe
             | FaultKind::LeaderCrash
             | FaultKind::LeaderStall
-            | FaultKind::CrashInFlush
-            | FaultKind::LowSpace => {}
+            | FaultKind::CrashInFlush => {}
         }
     }
 
@@ -231,9 +238,9 @@ impl FaultKind {
                 remains,
                 down_us,
             },
-            FaultKind::LowSpace => Action::LowSpace {
+            FaultKind::LowSpace => Action::DiskFull {
                 node,
-                permille: rng.u64(..1_300),
+                free_bytes: rng.u64(..plan.store.reserve_bytes * 13 / 10),
                 for_us,
             },
             FaultKind::ClusterPowerFailure => Action::PowerFailure {

@@ -120,6 +120,9 @@ pub struct DiskPlan {
     /// Whether a rotting disk loses the end of its log or whole files, instead of a bit.
     #[serde(default)]
     pub loses_files: bool,
+    /// Size of each disk, in bytes; `None`: so large that only another program can fill it.
+    #[serde(default)]
+    pub volume_bytes: Option<u64>,
 }
 
 /// Memory of the state machine, the times of its flushes, and the retained history and log. Names are those
@@ -429,6 +432,9 @@ pub struct Plan {
     /// The machine for whose place a second process keeps asking, if any.
     #[serde(default)]
     pub impostor_of: Option<usize>,
+    /// The only invariant that the observer reports, so that a planted bug gets past the checks that see it earlier.
+    #[serde(default)]
+    pub only_invariant: Option<String>,
     /// Whether rare but legal behaviour is forced at named points of the code.
     pub buggify: bool,
     /// Range of a crash-point sweep, if this run belongs to one.
@@ -529,6 +535,7 @@ impl Plan {
                 segment_size_bytes: 64 << 10,
                 spare_segments: 1,
                 loses_files: false,
+                volume_bytes: None,
             },
             store: StorePlan {
                 memtables_bytes: 64 << 10,
@@ -558,6 +565,7 @@ impl Plan {
             upgrade_pause_us: 0,
             old_version: None,
             impostor_of: None,
+            only_invariant: None,
             buggify: false,
             swept: None,
             crash_point: None,

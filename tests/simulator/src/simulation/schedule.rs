@@ -234,7 +234,7 @@ pub enum Action {
     DiskStall { node: usize, for_us: u64 },
     /// Every sync of the node's disk takes longer by `by_us`.
     DiskSlow { node: usize, by_us: u64, for_us: u64 },
-    /// The node's disk has only `free_bytes` left.
+    /// Another program takes all but `free_bytes` of the node's disk, and later returns that space.
     DiskFull {
         node: usize,
         free_bytes: u64,
@@ -254,9 +254,6 @@ pub enum Action {
         remains: Remains,
         down_us: u64,
     },
-    /// The node is notified that its disk is nearly full. The free space is given in thousandths of the
-    /// reserve.
-    LowSpace { node: usize, permille: u64, for_us: u64 },
     /// One bit of the node's durable data flips.
     BitRot { node: usize },
     /// A file of the node's state is damaged, so that reads of it fail, and perhaps each start.
@@ -298,7 +295,6 @@ impl Action {
             | Action::DiskFull { node, .. }
             | Action::DiskError { node, .. }
             | Action::CrashInFlush { node, .. }
-            | Action::LowSpace { node, .. }
             | Action::BitRot { node }
             | Action::DamageState { node, .. }
             | Action::DamageCold { node }

@@ -3,12 +3,16 @@
 //! on them.
 
 use fastrand::Rng;
+use raftkv_protocol::SigningKey;
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Ending, Plan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
 use super::schedule::{Action, Step};
+
+/// The key of login tokens with which clients enable authentication.
+pub(crate) const LOGIN_KEY: SigningKey = SigningKey([1; 32]);
 
 /// Longest time between two renewals for which a leader promises the second one.
 const REACH_MS: u64 = 60_000;

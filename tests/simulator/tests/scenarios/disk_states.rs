@@ -245,3 +245,46 @@ fn r74_leases_pause_although_a_leader_that_has_resigned_still_answers() {
     let remaining_ms = lease(&mut cluster, first, id).map(|lease| lease.remaining_ms);
     assert!(remaining_ms > Some(5_000), "{remaining_ms:?}");
 }
+
+/// Sends a write to the leader after each node has measured its disk, as the server does ten times in a second.
+fn write_after_measuring(cluster: &mut Cluster, write: Request) -> Option<ErrorCode> {
+    (0..3).for_each(|machine| cluster.measure_volume(machine));
+    cluster.run_for(SECOND / 10);
+    let leader = cluster.leader().expect("a node leads");
+    code(&cluster.call(leader, write))
+}
+
+#[test]
+fn i56_a_cluster_fills_its_disks_with_data_and_deletes_empty_them() {
+    const VOLUME_BYTES: usize = 2 << 20;
+    let mut cluster = filled(0, |config| {
+        config.store.memtables_bytes = 48 << 10;
+        config.retention.reserve_bytes = VOLUME_BYTES as u64 / 8;
+        config.retention.freeze_age = SECOND;
+        (config.retention.freeze_log_bytes, config.retention.log_tail_bytes) = (48 << 10, 48 << 10);
+    });
+    (0..3).for_each(|machine| cluster.resize(machine, VOLUME_BYTES as u64));
+    let (value, key) = (value(b'x'), |number: usize| format!("large{number}"));
+
+    // History gives way first, so a single refusal does not mean that the disks are full.
+    let (mut keys, mut refusals) = (0, 0);
+    while refusals < 80 {
+        assert!(keys * value.len() < VOLUME_BYTES, "the disks never fill");
+        match write_after_measuring(&mut cluster, put(&key(keys), &value)) {
+            None => (keys, refusals) = (keys + 1, 0),
+            Some(ErrorCode::NoSpace | ErrorCode::Overloaded) => refusals += 1,
+            Some(other) => panic!("a put gets {other:?}"),
+        }
+    }
+    assert!(keys * value.len() > VOLUME_BYTES / 2, "only {keys} values fit");
+
+    for number in 0..keys {
+        assert_eq!(write_after_measuring(&mut cluster, delete(&key(number))), None);
+    }
+    let mut attempts = (0..150).map(|_| write_after_measuring(&mut cluster, put("again", &value)));
+    assert!(
+        attempts.any(|code| code.is_none()),
+        "puts fail in an empty cluster"
+    );
+    cluster.run_until("all nodes are ready", Cluster::all_ready);
+}

@@ -43,6 +43,10 @@ impl Directory {
         &self.durable
     }
 
+    pub(super) fn is_synced(&self) -> bool {
+        self.unsynced.is_empty()
+    }
+
     /// Does the file have a name, or can it have one after a power loss?
     pub(super) fn reaches(&self, inode: InodeId) -> bool {
         let created = |change: &Change| matches!(change, Change::Create(_, id) if *id == inode);

@@ -35,6 +35,10 @@ impl Inode {
         &self.cached
     }
 
+    pub(super) fn is_synced(&self) -> bool {
+        self.dirty.is_empty()
+    }
+
     /// Minimum that survives a power loss: blocks with unsynced writes lose their whole content.
     pub(super) fn least_durable(&self) -> Vec<u8> {
         let mut bytes = self.durable.clone();

@@ -36,6 +36,7 @@ mod state;
 pub mod steps;
 #[cfg(test)]
 mod tests;
+mod volume;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -47,6 +48,8 @@ use thiserror::Error;
 use self::directory::InodeId;
 use self::state::{Countdown, Faults, State};
 use self::steps::{Step, pause};
+#[doc(hidden)]
+pub use self::volume::Tables;
 use super::{Disk, DiskFile, Folders, Operation};
 
 /// A hidden file, by which an empty folder exists.
@@ -228,6 +231,40 @@ impl SimulatedDisk {
         self.state().faults.free_bytes = free_bytes;
     }
 
+    /// Gives the disk a size, of which another program has taken a part. Unstable.
+    #[doc(hidden)]
+    pub fn set_volume(&self, size_bytes: u64, taken_bytes: u64) {
+        let volume = &mut self.state().volume;
+        (volume.size_bytes, volume.taken_bytes) = (Some(size_bytes), taken_bytes);
+    }
+
+    /// The free space. Unlike [`Disk::free_bytes`], this is no operation of the simulated process. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn room_bytes(&self) -> u64 {
+        self.state().free_bytes().unwrap_or(1 << 40)
+    }
+
+    /// Counts the tables of an LSM store towards the used space. A fork names its `origin`. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn add_tables(&self, origin: Option<&Arc<Tables>>) -> Arc<Tables> {
+        self.state().volume.add_tables(origin)
+    }
+
+    /// The operations that injected faults have failed in the present process, oldest first. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn failures(&self) -> Vec<Operation> {
+        self.state().failures.clone()
+    }
+
+    /// The first selected file whose name or content a power loss could change. Unstable.
+    #[doc(hidden)]
+    pub fn first_unsynced(&self, is_selected: impl Fn(&str) -> bool) -> Option<String> {
+        self.state().first_unsynced(is_selected)
+    }
+
     /// Cancels all faults that have not happened yet, including the crash point and the limit of space.
     pub fn heal(&self) {
         self.state().faults = Faults::default();
@@ -357,8 +394,8 @@ impl Disk for SimulatedDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.state()
-            .change_directory(|state| Ok(state.faults.free_bytes.unwrap_or(1 << 40)))
+        self.state().change_directory(|_| Ok(()))?;
+        Ok(self.room_bytes())
     }
 }
 

@@ -7,7 +7,8 @@ use fastrand::Rng;
 
 use super::directory::{Directory, InodeId, KeptChanges};
 use super::inode::{Inode, SECTOR_BYTES};
-use super::{DurableImage, SimulatedCrash, UnsyncedSectors, WriteFault};
+use super::volume::Volume;
+use super::{DurableImage, Operation, SimulatedCrash, UnsyncedSectors, WriteFault};
 
 /// Number of the error "input/output error" on Linux.
 const EIO: i32 = 5;
@@ -60,6 +61,9 @@ pub(super) struct State {
     pub(super) directory: Directory,
     pub(super) inodes: BTreeMap<InodeId, Inode>,
     pub(super) faults: Faults,
+    /// The operations that injected faults have failed in the current process.
+    pub(super) failures: Vec<Operation>,
+    pub(super) volume: Volume,
     pub(super) policy: UnsyncedSectors,
     pub(super) has_crashed: bool,
     pub(super) operations: u64,
@@ -85,6 +89,8 @@ impl State {
             directory: Directory::durable_with(names.into_iter().collect()),
             inodes: inodes.into_iter().collect(),
             faults: Faults::default(),
+            failures: Vec::new(),
+            volume: Volume::default(),
             policy: UnsyncedSectors::Mixed,
             has_crashed: false,
             operations: 0,
@@ -124,7 +130,7 @@ impl State {
             return Err(SimulatedCrash.into());
         }
         if self.faults.read.is_due() {
-            return Err(io::Error::from_raw_os_error(EIO));
+            return Err(self.fail(Operation::Read));
         }
         let cached = self.inode(id)?.cached();
         let start = usize::try_from(offset).unwrap_or(usize::MAX);
@@ -157,7 +163,7 @@ impl State {
             WriteFault::Error => {
                 let arrived = self.rng.usize(..=bytes.len() / SECTOR_BYTES) * SECTOR_BYTES;
                 self.place(id, &bytes[..arrived], start)?;
-                Err(io::Error::from_raw_os_error(EIO))
+                Err(self.fail(Operation::Write))
             }
             WriteFault::Lost => Ok(()),
             WriteFault::Misdirected { file, offset } => {
@@ -168,10 +174,23 @@ impl State {
         }
     }
 
+    fn fail(&mut self, operation: Operation) -> io::Error {
+        self.failures.push(operation);
+        io::Error::from_raw_os_error(EIO)
+    }
+
+    /// The free space; `None`: there is no limit.
+    pub(super) fn free_bytes(&self) -> Option<u64> {
+        let files = self.directory.cached().values();
+        let file_bytes = || files.map(|id| self.inodes[id].cached().len() as u64).sum();
+        let limits = [self.faults.free_bytes, self.volume.free_bytes(file_bytes)];
+        limits.into_iter().flatten().min()
+    }
+
     /// Number of the bytes for which there is space.
     fn room_for(&mut self, id: InodeId, length: usize, start: usize) -> io::Result<usize> {
         let growth = self.inode(id)?.growth(start, length);
-        let Some(free) = self.faults.free_bytes else {
+        let Some(free) = (growth > 0).then(|| self.free_bytes()).flatten() else {
             return Ok(length);
         };
         let free = usize::try_from(free).unwrap_or(usize::MAX);
@@ -201,7 +220,7 @@ impl State {
         }
         if fails {
             inode.fail_sync(&mut self.rng);
-            return Err(io::Error::from_raw_os_error(EIO));
+            return Err(self.fail(Operation::Sync));
         }
         inode.sync();
         Ok(())
@@ -214,7 +233,7 @@ impl State {
         }
         if self.faults.sync.is_due() {
             self.directory.sync_some(&mut self.rng);
-            return Err(io::Error::from_raw_os_error(EIO));
+            return Err(self.fail(Operation::Sync));
         }
         self.directory.sync();
         Ok(())
@@ -257,6 +276,7 @@ impl State {
     pub(super) fn end_process(&mut self) {
         self.has_crashed = false;
         self.faults.crash = Countdown::default();
+        self.failures.clear();
         self.life += 1;
         self.forget_unnamed();
     }
@@ -281,6 +301,17 @@ impl State {
             .map(|(name, id)| (name.clone(), self.inodes[id].least_durable()))
             .collect();
         DurableImage { files }
+    }
+
+    pub(super) fn first_unsynced(&self, is_selected: impl Fn(&str) -> bool) -> Option<String> {
+        let are_names_durable = self.directory.is_synced();
+        let is_durable = |name: &String, id: &InodeId| {
+            self.inodes[id].is_synced()
+                && (are_names_durable || self.directory.durable().get(name) == Some(id))
+        };
+        let mut files = self.directory.cached().iter();
+        let found = files.find(|(name, id)| !is_durable(name, id) && is_selected(name));
+        found.map(|(name, _)| name.clone())
     }
 
     /// Removes files without a name, in the cache and durably, after the process that had them open has

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::time::Duration;
 
 use raftkv_raft::simulation::mark;
 
@@ -24,6 +25,9 @@ pub enum Step {
     Committed,
     /// At a lock that another worker holds.
     Blocked,
+    /// In a pause before another attempt on a full disk. Unstable.
+    #[doc(hidden)]
+    Sleep,
 }
 
 thread_local! {
@@ -40,6 +44,14 @@ pub fn suspend_with(suspend: Option<fn(Step)>) {
 pub fn pause(step: Step) {
     if let Some(suspend) = SUSPEND.get() {
         suspend(step);
+    }
+}
+
+/// Suspends a worker, whose pause the simulator times. Any other thread really sleeps.
+pub(crate) fn sleep(duration: Duration) {
+    match SUSPEND.get() {
+        Some(suspend) => suspend(Step::Sleep),
+        None => std::thread::sleep(duration),
     }
 }
 

@@ -1,7 +1,10 @@
 //! Carries out a `Ready` of the consensus core: writes, messages, reads, and the entries to apply.
 
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
+
 use raftkv_protocol::{CheckedCommand, Command, PeerMessage, decode_command};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{EntryId, EntryKind, Envelope, Ready, RoleName, Time, Transition};
 
 use super::Formed;
@@ -28,6 +31,8 @@ impl Formed {
             self.core.clock.follow(&write, now);
             self.flushes.note_written();
             self.commit_writes.note_written(&write);
+            planted!("commit_stored_ahead_of_its_entries" => let write = planted::with_present_commit(write, &self.core.raft));
+            planted!("write_loses_its_last_entry" => let write = planted::without_last_entry(write));
             // Pushed before the messages, so that the disk starts while they are encoded.
             out.push(Output::Write(write));
         }
@@ -53,6 +58,10 @@ impl Formed {
         if !self.core.mode().votes {
             return;
         }
+        planted!("candidate_overstates_its_log" => let envelope = planted::with_present_term(envelope));
+        planted!("heartbeat_of_the_next_term" => let envelope = planted::in_next_term(envelope));
+        planted!("heartbeat_commits_beyond_the_match" => let envelope = planted::with_own_commit(envelope, &self.core.raft));
+        planted!("append_commits_its_own_entries" => let envelope = planted::committing_all(envelope, &self.core.raft));
         if let Some(address) = self.core.address_of(envelope.to) {
             let message = translate::to_wire(self.core.members.current().cluster, envelope);
             out.push(Output::Send {

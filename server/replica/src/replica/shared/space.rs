@@ -25,6 +25,7 @@ mod voters;
 use std::time::Duration;
 
 use raftkv_raft::Time;
+use raftkv_raft::simulation::planted;
 
 pub(crate) use self::limits::{LEAST_DELETED_BYTES, deleted_bytes};
 pub(crate) use self::voters::{Lack, Voters};
@@ -207,6 +208,7 @@ impl Space {
             volume_bytes,
             merge_bytes,
         } = measurement;
+        planted!("returned_space_unnoticed" => let free_bytes = free_bytes.min(self.facts.free_bytes));
         (self.is_measured, self.volume_bytes) = (true, volume_bytes);
         (self.spent_bytes, self.appended_bytes) = (0, 0);
         self.deleting_bytes /= 2;

@@ -8,6 +8,7 @@
 use std::sync::Arc;
 
 use raftkv_protocol::{ClusterId, GroupId, NodeId, RaftBody, RaftMessage, WireEntry, WireEntryId};
+use raftkv_raft::simulation::mutant;
 use raftkv_raft::{
     self as raft, Campaign, Entry, EntryId, EntryKind, Envelope, Index, Message, ReadId, ReplicationSession,
     Round, Stamp, Term, Verdict,
@@ -158,7 +159,7 @@ fn body_from_wire(term: Term, body: RaftBody) -> Result<Message, UnreadableMessa
             granted,
         } => Message::PreVoteReply {
             campaign_term: term_from(campaign_term)?,
-            verdict: verdict_from(granted),
+            verdict: verdict_from(granted || mutant("refused_pre_vote_counts")),
         },
         RaftBody::VoteRequest { last, transfer } => Message::VoteRequest {
             last: id_from(last)?,

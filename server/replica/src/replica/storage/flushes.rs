@@ -543,6 +543,7 @@ impl FlushCycle {
         let oldest_kept = core.store.oldest_kept();
         if oldest_kept > self.trimmed {
             self.trimmed = oldest_kept;
+            planted!("history_trimmed_up_to_the_present" => let oldest_kept = core.store.revision());
             out.push(Output::TrimHistory { oldest_kept });
         }
     }

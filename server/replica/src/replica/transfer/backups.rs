@@ -297,6 +297,7 @@ impl Backups {
         // A member that repairs its state needs the key of login tokens.
         let part = match backup.asked.as_ref().map(|asked| asked.ticket.hop) {
             Some(Hop::Last) => part.cloned(),
+            Some(Hop::First) if mutant("client_gets_the_login_key") => part.cloned(),
             Some(Hop::First) | None => part.and_then(part_for_client),
         };
         let piece = part.zip(positions).map(|(bytes, (_, next))| BackupPiece {

@@ -253,6 +253,7 @@ impl Forwards {
         let is_due = |answer: &mut Unapplied| {
             // The answer must reach the client before its timeout.
             let wait = APPLIED_WITHIN.min(answer.ticket.deadline.since(now) / 2);
+            planted!("forwarded_answer_passed_on_at_once" => return true);
             answer.response.header.revision <= core.store.revision()
                 || now >= *answer.until.get_or_insert(now.after(wait))
         };

@@ -19,6 +19,7 @@ use super::lsm::value_files::{FILE_STATES, ValueDirectory};
 use super::lsm::version::{ValueFiles, Version};
 use super::{Base, BaseView, Collection, CompressedRows, Row, RowAndTombstoneIter};
 use crate::disk::SimulatedDisk;
+use crate::disk::simulated::Tables;
 use crate::disk::simulated::steps::{self, Step};
 use crate::store::error::StoreError;
 
@@ -76,6 +77,8 @@ struct State {
     /// Number of rows that the next ingest accepts before it fails.
     fail_after: Option<u64>,
     is_full: bool,
+    /// The disk whose space the store takes, and that space.
+    volume: Option<(SimulatedDisk, Arc<Tables>)>,
     /// Number of steps until the simulated process dies.
     crash_after: Option<u64>,
     has_crashed: bool,
@@ -190,6 +193,28 @@ impl TwinBase {
         }
     }
 
+    /// Lets the store take space of this disk, so that an ingest can find it full. A fork shares the files of its
+    /// `origin`. Unstable.
+    #[doc(hidden)]
+    pub fn place_on(&self, disk: &SimulatedDisk, origin: Option<&TwinBase>) {
+        let shared = origin.and_then(|origin| origin.state().volume.clone());
+        let tables = disk.add_tables(shared.as_ref().map(|(_, tables)| tables));
+        tables.resize(self.size_bytes());
+        self.state().volume = Some((disk.clone(), tables));
+    }
+
+    /// A value file that the store refers to, although a power loss could change it. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unsynced_value_file(&self) -> Option<String> {
+        let state = self.state();
+        let is_used = |name: &str| {
+            name.parse()
+                .is_ok_and(|number| state.newest.value_files.contains_key(&number))
+        };
+        state.files.disk.first_unsynced(is_used)
+    }
+
     /// Makes the next ingest fail after this many rows, once. If it has fewer rows, it fails at the end.
     pub fn fail_next_ingest(&self, after_rows: u64) {
         self.state().fail_after = Some(after_rows);
@@ -259,6 +284,17 @@ impl TwinBase {
     fn commit(&self, changed: Vec<Row>) -> Result<(), StoreError> {
         steps::pause(Step::Commit);
         self.step()?;
+        // The new rows take space before a merge frees that of the old ones.
+        let bytes = |row: &Row| (row.key.len() + row.value.as_ref().map_or(0, Bytes::len)) as u64;
+        let volume = self.state().volume.clone();
+        if volume
+            .as_ref()
+            .is_some_and(|(disk, _)| disk.room_bytes() < changed.iter().map(bytes).sum())
+        {
+            return Err(StoreError::BaseFull {
+                action: "writing rows",
+            });
+        }
         let (before, directory) = self.newest();
         let mut rows = before.rows.clone();
         for Row { key, value } in changed {
@@ -276,6 +312,9 @@ impl TwinBase {
             let mut state = self.state();
             state.newest = newest;
             state.ingests += 1;
+        }
+        if let Some((_, tables)) = volume {
+            tables.resize(self.size_bytes());
         }
         steps::pause(Step::Committed);
         Ok(())

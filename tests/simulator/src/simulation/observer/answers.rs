@@ -32,10 +32,9 @@ impl Observer {
     /// Records an attempt that was reported as failed. It must never have an effect.
     pub(crate) fn attempt_failed(&mut self, attempt: Attempt) {
         self.failed_attempts.insert(attempt);
-        if let Some(effect) = self.model.effect(attempt) {
+        if let Some(entry) = self.possible_entry_of(attempt) {
             let what = format!(
-                "{attempt:?} was reported as failed, but it is committed at {}",
-                effect.index
+                "{attempt:?} was reported as failed, but its entry {entry} has or can have an effect"
             );
             self.violate("I18", None, what);
         }

@@ -16,6 +16,12 @@ impl Observer {
         if let Some(from) = truncate_from {
             self.truncated(view, from, write.hard_state.term.0);
         }
+        // A crash can keep the hard state of a write, and lose its entries (R46).
+        let (commit, earlier) = (write.hard_state.commit.get(), self.views[view].log.len() as u64);
+        if commit > earlier {
+            let what = format!("stores the commit index {commit}, but its earlier writes end at {earlier}");
+            self.violate_at("I9", view, what);
+        }
         let mut entries = Vec::with_capacity(write.entries.len());
         for entry in &write.entries {
             entries.push(self.appended(view, entry));
@@ -104,6 +110,7 @@ impl Observer {
                 if entry.configuration.is_some() {
                     self.note_live_learners(view, entry.id);
                 }
+                self.proposed(view, entry);
                 let (entry, since) = (entry.clone(), self.now);
                 self.undecided.insert(mirrored.chain, Undecided { entry, since });
             }
@@ -351,6 +358,46 @@ impl Observer {
         }
     }
 
+    /// Checks entries that a node has read back from its log.
+    pub(crate) fn fetched(&mut self, slot: usize, from: Index, entries: &[Entry]) {
+        if !self.is_watched(slot) {
+            return;
+        }
+        let node = &self.views[self.current[slot]];
+        // The disk may not have seen a pending truncation yet.
+        let cuts = node.pending.iter().filter_map(|write| write.truncate_from);
+        let settled = from.get()..cuts.min().unwrap_or(u64::MAX);
+        let is_wrong = |(index, entry): &(u64, &Entry)| entry.id.index.get() != *index || !node.holds(entry);
+        if let Some((index, entry)) = settled.zip(entries).find(is_wrong) {
+            let what = format!("reads {entry:?} from its log, which is not what it wrote at {index}");
+            self.violate("I4", Some(slot), what);
+        }
+    }
+
+    /// Checks that Raft's idea of its log equals what it has written: the last entry, the durable part (R35), and the
+    /// configuration in force (R51, R56).
+    pub(super) fn check_own_log(&mut self, view: usize, raft: &Raft) {
+        let node = &self.views[view];
+        let (last, persisted) = (raft.last(), raft.persisted_index().get());
+        let written = (node.log.len() as u64, node.log.last().map_or(0, |last| last.term));
+        // Until a snapshot is durable, the index refers to the former log.
+        let is_installing = node.pending.iter().any(PendingWrite::is_install);
+        let latest = node.configurations.last().map(|(_, latest)| &**latest);
+        if (last.index.get(), last.term.0) != written {
+            let what = format!("its log ends with {last}, but it has written {written:?}");
+            self.violate_at("I4", view, what);
+        } else if !is_installing && node.durable_chain_at(persisted) != node.chain_at(persisted) {
+            let what = format!("takes entry {persisted} for durable, which its disk does not hold");
+            self.violate_at("I11", view, what);
+        } else if latest.is_some_and(|latest| latest != raft.configuration()) {
+            let what = format!(
+                "uses {:?}, but its log ends with {latest:?}",
+                raft.configuration()
+            );
+            self.violate_at("I24", view, what);
+        }
+    }
+
     pub(super) fn check_commit(&mut self, view: usize, raft: &Raft) {
         let commit = raft.commit().get();
         let (before, led, length) = {
@@ -519,7 +566,7 @@ impl Observer {
             self.decided_configurations.push((index, configuration.clone()));
             self.roster_decided(&content);
         }
-        let attempt = self.apply_to_model(&content, since);
+        self.apply_to_model(&content, since);
         if self.decided_entries.is_empty() {
             self.cluster = cluster_of(&content);
         }
@@ -527,14 +574,5 @@ impl Observer {
             entry: content,
             since,
         });
-        if let Some(attempt) = attempt
-            && self.failed_attempts.contains(&attempt)
-        {
-            let what = format!(
-                "{attempt:?} was reported as failed and is committed at {}",
-                self.decided.len()
-            );
-            self.violate("I18", None, what);
-        }
     }
 }

@@ -37,8 +37,10 @@ impl Observer {
             );
             self.violate_at("I11", view, what);
         }
+        self.check_leader_message(view, message);
         match &message.body {
-            RaftBody::VoteReply { granted: true } => self.check_vote(view, message),
+            RaftBody::VoteRequest { .. } => self.check_vote(view, message, message.from.0),
+            RaftBody::VoteReply { granted: true } => self.check_vote(view, message, message.to.0),
             RaftBody::AppendAccepted { matched, .. } => self.check_ack(view, message, *matched),
             RaftBody::AppendRefused { refused, .. } => {
                 self.refused.insert((view, message.to.0, message.term, *refused));
@@ -61,7 +63,6 @@ impl Observer {
             RaftBody::VoteReply { granted: false }
             | RaftBody::PreVoteRequest { .. }
             | RaftBody::PreVoteReply { .. }
-            | RaftBody::VoteRequest { .. }
             | RaftBody::Heartbeat { .. }
             | RaftBody::HeartbeatReply { .. }
             | RaftBody::ReadIndexRequest { .. }
@@ -74,20 +75,54 @@ impl Observer {
         }
     }
 
-    fn check_vote(&mut self, view: usize, message: &RaftMessage) {
+    /// Checks that only the leader of a term sends a leader's messages, and that they claim no more than is true.
+    fn check_leader_message(&mut self, view: usize, message: &RaftMessage) {
+        let commit = match message.body {
+            RaftBody::Append { commit, .. } => commit,
+            RaftBody::Heartbeat { commit, .. } => commit.unwrap_or(0),
+            RaftBody::SnapshotPart { last, .. } => last.index,
+            RaftBody::TimeoutNow => 0,
+            _ => return,
+        };
+        if self.leaders.get(&message.term) != Some(&view) {
+            let what = format!(
+                "sends {:?} without having won term {}",
+                message.body, message.term
+            );
+            self.violate_at("I1", view, what);
+        }
+        if commit > self.views[view].commit {
+            let what = format!("announces the commit index {commit}, which it has not reached");
+            self.violate_at("I9", view, what);
+        }
+        // A follower trusts the commit index of a heartbeat without comparing any entry (R21).
+        if let RaftBody::Heartbeat { commit: Some(_), .. } = message.body
+            && let Some(&peer) = self.by_identity.get(&message.to.0)
+            && self.acknowledged.get(&(peer, message.from.0)) < Some(&(message.term, commit))
+        {
+            let what = format!(
+                "tells {} to commit {commit}, which that node has not acknowledged",
+                message.to
+            );
+            self.violate_at("I9", view, what);
+        }
+    }
+
+    /// Checks a vote, which a candidate's request also contains for the candidate itself.
+    fn check_vote(&mut self, view: usize, message: &RaftMessage, candidate: u64) {
         let durable = self.views[view].durable_hard_state;
         let is_implied = durable.is_some_and(|state| {
             state.term.0 > message.term
-                || state.term.0 == message.term && state.vote.map(|id| id.0) == Some(message.to.0)
+                || state.term.0 == message.term && state.vote.map(|id| id.0) == Some(candidate)
         });
         if !is_implied {
             let what = format!(
-                "votes for {} in term {}, durable is {durable:?}",
-                message.to, message.term
+                "votes for {candidate:016x} in term {}, durable is {durable:?}",
+                message.term
             );
             self.violate_at("I11", view, what);
         }
-        self.voted(view, message.term, message.to.0);
+        self.voted(view, message.term, candidate);
     }
 
     fn check_ack(&mut self, view: usize, message: &RaftMessage, matched: u64) {

@@ -13,6 +13,9 @@
 //! view.rs       the observer's copy of one node
 //! elections.rs  terms, votes, leaders
 //! logs.rs       logs and commitment
+//! conduct/      what one process does with its inputs
+//! durability.rs files that must be synced
+//! proposals.rs  entries of puts that have failed, or are repeated
 //! members.rs    configurations
 //! roster.rs     public ids, URLs, reservations
 //! rejoins.rs    replacements without an operator
@@ -34,13 +37,16 @@
 
 mod answers;
 mod archive;
+mod conduct;
 mod confirmations;
+mod durability;
 mod elections;
 mod history;
 mod logs;
 mod members;
 mod messages;
 mod pages;
+mod proposals;
 mod recovered;
 mod rejoins;
 mod renewals;
@@ -63,6 +69,8 @@ use raftkv_raft::Index;
 
 pub(crate) use answers::Invocation;
 pub(crate) use archive::Archive;
+pub(crate) use conduct::{Conduct, Verdict};
+pub(crate) use durability::Needed;
 pub(crate) use history::HistoryListing;
 pub(crate) use pages::Listing;
 pub(crate) use raftkv_model::{Attempt, ProposalId};
@@ -155,6 +163,10 @@ pub(crate) struct Observer {
     past_given_up: u64,
     /// Attempts that were reported as failed. They must never have an effect (I18).
     failed_attempts: HashSet<Attempt>,
+    /// The last entry that was made of each attempt.
+    proposals: HashMap<Attempt, raftkv_raft::EntryId>,
+    /// For each slot, the first log segment on which its process relies.
+    first_segments: HashMap<usize, String>,
     /// Highest revision that a completed operation has shown.
     shown_revision: u64,
     /// Index of the last entry whose outcome a client has received.
@@ -173,6 +185,7 @@ pub(crate) struct Observer {
     committed_at: Option<Micros>,
     longest_gap_us: Micros,
     violations: Vec<Violation>,
+    only_invariant: Option<String>,
 }
 
 /// Limits of one append in the plan (I19).
@@ -210,6 +223,8 @@ impl Observer {
             confirmations: confirmations::Confirmations::default(),
             past_given_up: 0,
             failed_attempts: HashSet::new(),
+            proposals: HashMap::new(),
+            first_segments: HashMap::new(),
             shown_revision: 1,
             shown_index: 0,
             copies: HashMap::new(),
@@ -222,11 +237,20 @@ impl Observer {
             committed_at: None,
             longest_gap_us: 0,
             violations: Vec::new(),
+            only_invariant: None,
         }
     }
 
     pub(crate) fn set_now(&mut self, now: Micros) {
         self.now = now;
+    }
+
+    /// Limits the reports to one invariant, and to panics.
+    pub(crate) fn reporting_only(self, only_invariant: Option<String>) -> Observer {
+        Observer {
+            only_invariant,
+            ..self
+        }
     }
 
     /// Returns all violations so far. A run stops at the first one.
@@ -249,6 +273,21 @@ impl Observer {
         self.decided.len() as u64
     }
 
+    /// Returns the end of the committed log, if the node in this slot belongs to it.
+    pub(crate) fn committed_for(&self, slot: usize) -> Option<Floor> {
+        self.is_watched(slot).then(|| Floor {
+            index: self.decided.len() as u64,
+            revision: self.model.revision(),
+        })
+    }
+
+    /// Records the result of a check of a process.
+    pub(crate) fn judge(&mut self, slot: usize, verdict: Verdict) {
+        if let Err((invariant, what)) = verdict {
+            self.violate(invariant, Some(slot), what);
+        }
+    }
+
     /// Returns whether the node in this slot has a durable log.
     pub(crate) fn is_formed(&self, slot: usize) -> bool {
         self.views
@@ -258,6 +297,9 @@ impl Observer {
 
     /// Records a violation.
     pub(crate) fn violate(&mut self, invariant: &'static str, node: Option<usize>, what: String) {
+        if self.only_invariant.as_ref().is_some_and(|only| only != invariant) && invariant != "panic" {
+            return;
+        }
         self.violations.push(Violation {
             invariant,
             at_us: self.now,
@@ -307,6 +349,7 @@ impl Observer {
         let view = self.current[slot];
         let governing = self.views[view].configuration();
         self.views[view].governing = governing;
+        let mut trimmed = 0;
         for effect in outputs {
             match effect {
                 Output::Write(write) => self.write_asked(view, write),
@@ -318,6 +361,7 @@ impl Observer {
                     self.note_new_state(view);
                 }
                 Output::CreateLog { .. } => self.note_new_state(view),
+                Output::TrimHistory { oldest_kept } => trimmed = trimmed.max(oldest_kept.0),
                 Output::LogEvent(LogEvent::Transition(raftkv_raft::Transition::Elected { term, .. })) => {
                     self.elected(view, term.0);
                 }
@@ -332,6 +376,11 @@ impl Observer {
             }
         }
         self.check_state(view, node);
+        let agreed = self.oldest_kept_anywhere().max(1);
+        if trimmed > agreed {
+            let what = format!("deletes its history before {trimmed}, the cluster agreed on {agreed}");
+            self.violate_at("I35", view, what);
+        }
     }
 
     /// A node applies committed entries, even if its own log does not hold them durably yet. Its LSM store
@@ -374,6 +423,7 @@ impl Observer {
         self.views[view].users_applied = applied.map_or(0, Index::get);
         let Some(raft) = node.raft() else { return };
         self.check_term(view, raft);
+        self.check_own_log(view, raft);
         self.check_commit(view, raft);
         self.check_changes(view);
         self.check_progress(view, raft);

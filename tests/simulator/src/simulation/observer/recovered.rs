@@ -161,6 +161,7 @@ impl Observer {
         self.acknowledged.clear();
         self.refused.clear();
         self.failed_attempts.clear();
+        self.proposals.clear();
         self.trim = None;
         self.renewals = super::renewals::Renewals::default();
         for copies in self.copies.values_mut() {

@@ -18,10 +18,11 @@ use raftkv_core::store::{
 };
 use raftkv_model::{Listed, Outcome};
 use raftkv_protocol::{LeaseId, Record, Revision};
-use raftkv_raft::{EntryId, Index};
+use raftkv_raft::Index;
 
 use super::Observer;
 use super::tenure::Floor;
+use crate::simulation::tenants::LOGIN_KEY;
 
 /// Converts the users of a store to the form of the model.
 pub(super) fn listed_users(state: &AuthState) -> Listed {
@@ -107,6 +108,7 @@ impl Observer {
         if !self.is_watched(slot) {
             return;
         }
+        self.ingested(slot, base);
         let checked = self.check_base(base);
         if let Err(what) = checked {
             self.violate("I15", Some(slot), format!("after a flush {what}"));
@@ -134,6 +136,10 @@ impl Observer {
             );
             return self.violate("I16", Some(slot), what);
         }
+        if restored.tables.auth().signing_key() == Some(&LOGIN_KEY) {
+            let what = "the backup of a client has the key that signs login tokens".to_owned();
+            return self.violate("I29", Some(slot), what);
+        }
         let state = match self.check_base(&restored.base) {
             Ok(state) => state,
             Err(what) => return self.violate("I15", Some(slot), format!("in a backup {what}")),
@@ -153,8 +159,8 @@ impl Observer {
         }
     }
 
-    /// Checks a log that now begins after `begin`: the LSM store must hold the removed entries.
-    pub(crate) fn log_cut(&mut self, slot: usize, begin: EntryId, base: &TwinBase) {
+    /// Checks a log that begins, or is told to begin, after `begin`: the LSM store must hold the removed entries.
+    pub(crate) fn log_cut(&mut self, slot: usize, begin: Index, base: &TwinBase) {
         if !self.is_watched(slot) {
             return;
         }
@@ -162,7 +168,7 @@ impl Observer {
         let applied = flush_metadata
             .map(|flush_metadata| flush_metadata.map(|flush_metadata| flush_metadata.applied.index));
         let is_covered = match &applied {
-            Ok(applied) => begin.index <= applied.unwrap_or(Index::FIRST),
+            Ok(applied) => begin <= applied.unwrap_or(Index::FIRST),
             Err(_) => false,
         };
         if !is_covered {

@@ -22,7 +22,7 @@ use raftkv_protocol::{Answer, Command, ErrorCode, LeaseState, Response, Revision
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
-use super::{Attempt, Observer, Undecided};
+use super::{Observer, Undecided};
 use crate::simulation::queue::Micros;
 
 /// Error of the simulated clocks over several terms.
@@ -86,16 +86,15 @@ impl Observer {
     }
 
     /// Applies the next committed entry.
-    pub(super) fn apply_to_model(&mut self, entry: &Entry, seen_us: Micros) -> Option<Attempt> {
+    pub(super) fn apply_to_model(&mut self, entry: &Entry, seen_us: Micros) {
         let id = ProposalId::of(&entry.payload, &entry.stamp);
         let before = self.committed_at.replace(self.now).unwrap_or(self.now);
         self.longest_gap_us = self.longest_gap_us.max(self.now - before);
         let moment = self.moment_of(entry, seen_us);
-        let attempt = self.model.apply(entry, moment);
+        self.model.apply(entry, moment);
         self.check_trim(entry);
         self.check_copies(id);
         self.check_ended();
-        attempt
     }
 
     /// Checks that a leader requests a trim of history once, or after each write. Entries that trim nothing

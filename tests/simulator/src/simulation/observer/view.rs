@@ -111,6 +111,12 @@ impl NodeView {
         at(&self.log, index).map(|entry| entry.chain)
     }
 
+    /// Returns whether the log has exactly this entry.
+    pub(crate) fn holds(&self, entry: &Entry) -> bool {
+        let index = entry.id.index.get();
+        self.chain_at(index) == Some(chain_of(self.chain_at(index - 1).unwrap_or(0), entry))
+    }
+
     pub(crate) fn durable_chain_at(&self, index: u64) -> Option<u64> {
         at(&self.durable, index).map(|entry| entry.chain)
     }

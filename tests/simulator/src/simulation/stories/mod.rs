@@ -6,7 +6,6 @@
 //! directories.rs  Can a copy of a directory pass for a move, or the reverse?
 //! former_machines.rs  Can a machine that was left behind win?
 //! neighbours.rs   Does a quorum serve beside other clusters, test restores and a rolled-back copy?
-//! disks.rs        Does one disk that fills cost the others anything?
 //! renewals.rs      Does a lease outlive a renewal that no disk has?
 //! script.rs       a fixed order of moves, for a profile
 //! site.rs         the flags of the machines, their client and their operator
@@ -15,7 +14,6 @@
 
 mod checks;
 mod directories;
-mod disks;
 mod former_machines;
 mod losses;
 mod neighbours;
@@ -42,8 +40,6 @@ pub(super) enum Story {
     Directories,
     FormerMachines,
     Neighbours,
-    Disks,
-    FullFollower,
     Renewals,
     Script(FixedMoves),
 }
@@ -53,10 +49,9 @@ pub(super) enum Story {
 pub fn run_story_of(seed: u64, options: Options) -> Outcome {
     let story = match seed % 8 {
         0 | 4 => Story::Losses,
-        6 => Story::Disks,
         1 => Story::Directories,
         3 | 7 => Story::FormerMachines,
-        2 => Story::Renewals,
+        2 | 6 => Story::Renewals,
         _ => Story::Neighbours,
     };
     run_story(&story, seed, options)
@@ -74,10 +69,10 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
     let few = [1, 3, 3, 3, 5][rng.usize(..5)];
     let (flags, size) = match story {
         Story::Losses => (flags, size),
-        Story::Directories | Story::FullFollower => (Flags::Manual(3), 3),
+        Story::Directories => (Flags::Manual(3), 3),
         Story::FormerMachines => (Flags::Manual(few.max(3)), few.max(3)),
         Story::Neighbours => (Flags::Manual(1), neighbours::MACHINES),
-        Story::Disks | Story::Renewals => (Flags::Manual(few), few),
+        Story::Renewals => (Flags::Manual(few), few),
         Story::Script(script) => (Flags::Manual(script.founders), script.nodes),
     };
     let mut site = Site::new(flags, size, rng.fork(), options.trace);
@@ -86,8 +81,6 @@ pub(super) fn run_story(story: &Story, seed: u64, options: Options) -> Outcome {
         Story::Directories => directories::story(&mut site, &mut rng),
         Story::FormerMachines => former_machines::story(&mut site, &mut rng),
         Story::Neighbours => neighbours::story(&mut site, &mut rng),
-        Story::Disks => disks::story(&mut site, &mut rng),
-        Story::FullFollower => disks::full_follower(&mut site, &mut rng),
         Story::Renewals => renewals::story(&mut site, &mut rng),
         Story::Script(script) => script.play(&mut site, &mut rng),
     });

@@ -1,8 +1,6 @@
 //! Execution of one batch of effects after each poll, in order. The process may be killed between any two
 //! effects.
 
-use std::time::Duration;
-
 use raftkv_core::data_directory::fence;
 use raftkv_core::internal::{Output, Restart};
 use raftkv_core::replica::{LogEvent, Token};
@@ -12,7 +10,6 @@ use raftkv_protocol::{Address, PeerMessage, Response};
 use super::clients::Reply;
 use super::damage::RepairStep;
 use super::machine::Waiting;
-use super::space::writes_put_after;
 use super::strikes::mark_step;
 use super::watch_threads::Order;
 use super::watchers::Received;
@@ -33,25 +30,17 @@ impl World {
         };
         process.is_poll_arranged = false;
         let mut outputs = std::mem::take(&mut self.outputs_buffer);
-        let without_room = process.space.last_without_room(&process.node, local);
-        process.node.poll(local, &mut outputs);
-        if without_room.is_some_and(|last| writes_put_after(&outputs, last))
-            && process.space.last_without_room(&process.node, local).is_some()
-        {
-            let what = "it accepts a put for which no majority has room".to_owned();
-            self.observer.violate("I51", Some(id.slot), what);
-        }
+        let committed = self.observer.committed_for(id.slot);
+        let verdict = process
+            .conduct
+            .poll(&mut process.node, local, &mut outputs, committed);
+        self.observer.judge(id.slot, verdict);
         process.note_batch(&outputs);
         // All decisions are checked before any of them is visible, so a crash in between changes nothing.
         self.observer.polled(id.slot, &process.node, &outputs);
         let is_ready = || process.node.status(local).ready;
         self.observer
             .check_readiness(id.slot, process.node.identity(), is_ready);
-        let longest = Duration::from_micros(2 * self.scenario.plan.raft.heartbeat_interval_us);
-        if process.timer_wrongly_restarted(&outputs, local, longest) {
-            let what = "a vote request that it refused restarted its election timer".to_owned();
-            self.observer.violate("I20", Some(id.slot), what);
-        }
         process.overdue_polls = match process.node.next_deadline() <= local {
             true => process.overdue_polls + 1,
             false => 0,

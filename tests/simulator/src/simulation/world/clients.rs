@@ -502,10 +502,6 @@ impl World {
                 }
                 Err(failure) if failure.code == ErrorCode::OutcomeUnknown => self.unknown(client),
                 Err(failure) => {
-                    let asked = ongoing.invocation.asked;
-                    if failure.code == ErrorCode::NoSpace {
-                        self.refused_for_space(by, asked);
-                    }
                     if !self.page_refused(by, client, failure) {
                         self.failed(client);
                     }
@@ -513,19 +509,6 @@ impl World {
             },
             Reply::Unreachable => self.failed(client),
             Reply::Lost => self.unknown(client),
-        }
-    }
-
-    /// Checks a refusal for lack of disk space. It is valid only for requests that need space, and only if
-    /// some disk was nearly full. A node whose own disk is full refuses all writes.
-    fn refused_for_space(&mut self, by: usize, asked: Asked) {
-        let is_put = matches!(
-            asked,
-            Asked::Put | Asked::PutIf | Asked::PutAbsent | Asked::PutTtl { .. } | Asked::PutOverTtl
-        );
-        if !((is_put && self.was_space_low) || self.was_disk_full || self.have_been_full.contains(&by)) {
-            let what = format!("{asked:?} was refused for lack of disk space");
-            self.observer.violate("I20", Some(by), what);
         }
     }
 

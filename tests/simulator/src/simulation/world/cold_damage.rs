@@ -33,7 +33,7 @@ impl World {
         else {
             return;
         };
-        if process.install.is_some() {
+        if process.install.is_some() || process.log.is_none() {
             return;
         }
         let through = |name: &String| {
@@ -74,7 +74,7 @@ impl World {
                 .disk
                 .flip_bit(&name, offset as u64, machine.disk_rng.u8(..8)),
         );
-        machine.has_cold_damage = true;
+        machine.damaged_files.insert(name.clone());
         machine.is_rotten |= is_log && may_expend;
         let is_restarted = machine.disk_rng.u8(..3) == 0;
         self.trace
@@ -104,7 +104,7 @@ impl World {
         let Some(repair) = repair else { return };
         process.is_giving_up = !repair.is_done;
         process.unflushed_damage = repair.needs_flush.then_some(repair.oldest_kept);
-        if !machine.is_rotten && !machine.has_cold_damage {
+        if !machine.has_damaged_files() {
             let what = format!("gives up history on an intact disk: {repair:?}");
             self.observer.violate("I20", Some(id.slot), what);
         }

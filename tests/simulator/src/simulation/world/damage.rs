@@ -119,10 +119,9 @@ pub(super) enum RepairStep {
 }
 
 impl Machine {
-    /// Returns whether no fault has changed its files or failed a read.
-    pub(super) fn has_always_been_intact(&self) -> bool {
-        let has_had_damage = self.damage.faults > 0 || self.damage.outage_until.is_some();
-        !(has_had_damage || self.is_rotten || self.has_cold_damage || self.may_fail)
+    /// Returns whether a start may give up the state for this cause.
+    pub(super) fn may_lose_state_with(&self, cause: &str) -> bool {
+        self.damage.prevents_start().is_some() || self.has_damaged_files() || self.has_failed_with(cause)
     }
 
     /// Returns whether the current store is damaged or stands in for a damaged one.
@@ -147,7 +146,10 @@ impl World {
         let mut others = self.machines.iter().filter(is_other);
         let has_copy = others.any(|other| other.process.is_some() && !other.is_damaged());
         let machine = &mut self.machines[slot];
-        let formed = machine.process.as_ref().filter(|process| process.log.is_some());
+        let formed = machine
+            .process
+            .as_ref()
+            .filter(|process| process.reader.is_some());
         let Some(store) = formed.map(|process| process.store) else {
             return;
         };
@@ -170,7 +172,10 @@ impl World {
             .iter_mut()
             .filter(|machine| nodes.contains(machine.slot))
         {
-            let formed = machine.process.as_ref().filter(|process| process.log.is_some());
+            let formed = machine
+                .process
+                .as_ref()
+                .filter(|process| process.reader.is_some());
             let Some(store) = formed.and_then(|_| current_store(&machine.disk).ok()) else {
                 continue;
             };

@@ -32,7 +32,7 @@ impl World {
         let has_discarded = opened
             .as_ref()
             .map(|opened| opened.found.discarded_history.is_some());
-        if machine.is_rotten || machine.has_cold_damage {
+        if machine.has_damaged_files() {
             if has_discarded.unwrap_or(true) {
                 let bases = machine.directory.bases();
                 let flushed = bases.values().filter_map(super::cold_damage::flushed);
@@ -45,6 +45,7 @@ impl World {
             self.observer.violate("I20", Some(slot), what);
         }
         let opened = opened?;
+        machine.forget_repaired_files();
         machine.base = opened.base.clone();
         machine.lost_history_before = machine.lost_history_before.or(opened.history_lost_before);
         Ok(opened)

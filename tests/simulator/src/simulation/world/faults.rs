@@ -275,7 +275,6 @@ impl World {
             // These actions have been replaced by now.
             Action::Leader { .. } | Action::Strike(_) => {}
             Action::CrashInFlush { .. }
-            | Action::LowSpace { .. }
             | Action::DiskStall { .. }
             | Action::DiskSlow { .. }
             | Action::DiskFull { .. }
@@ -301,18 +300,13 @@ impl World {
                 free_bytes,
                 for_us,
             } => {
-                let machine = &mut self.machines[node];
-                machine.may_fail = true;
-                machine.disk.limit_free_bytes(Some(free_bytes));
-                // The tables take no space of the simulated disk.
-                machine.base.set_full(free_bytes % 2 == 0);
+                self.machines[node].leave_free(free_bytes);
                 return Some(for_us);
             }
             Action::DiskError {
                 node, call, after, ..
             } => {
                 let machine = &mut self.machines[node];
-                machine.may_fail = true;
                 let after = u64::from(after);
                 match call {
                     DiskCall::Read => machine.disk.fail_read_after(after),
@@ -333,17 +327,6 @@ impl World {
                     down_us,
                 });
                 machine.base.crash_after(u64::from(rows));
-            }
-            Action::LowSpace {
-                node,
-                permille,
-                for_us,
-            } => {
-                self.was_space_low = true;
-                self.have_been_full.extend((permille <= 500).then_some(node));
-                let reserve_bytes = self.scenario.plan.store.reserve_bytes;
-                self.machines[node].free_bytes = reserve_bytes / 1000 * permille;
-                return Some(for_us);
             }
             Action::BitRot { node } => self.rot_when_proven(node, 0),
             Action::Wipe { node, down_us } => self.wipe(node, down_us),
@@ -377,11 +360,7 @@ impl World {
                 let machine = &mut self.machines[node];
                 machine.slower_us = machine.slower_us.saturating_sub(by_us);
             }
-            Action::DiskFull { node, .. } => {
-                self.machines[node].disk.limit_free_bytes(None);
-                self.machines[node].base.set_full(false);
-            }
-            Action::LowSpace { node, .. } => self.machines[node].free_bytes = u64::MAX,
+            Action::DiskFull { node, .. } => self.machines[node].leave_free(u64::MAX),
             _ => {}
         }
     }

@@ -50,7 +50,7 @@ impl StoreStep {
             StoreStep::Resume(Worker::Compact(_), _) => Thread::Compact,
             StoreStep::Resume(Worker::SnapshotOut, _) => Thread::SnapshotOut,
             StoreStep::Resume(Worker::SnapshotIn, _) => Thread::SnapshotIn,
-            StoreStep::Cut(_) | StoreStep::Install => Thread::Log,
+            StoreStep::Cut(_) | StoreStep::Install | StoreStep::Resume(Worker::Log, _) => Thread::Log,
             StoreStep::LookUp(..) => Thread::Lookup,
             StoreStep::Resume(Worker::Page(..) | Worker::Scrub(..), _) => Thread::Range,
             StoreStep::CheckFiles => Thread::Check,

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use fastrand::Rng;
 use raftkv_core::disk::SimulatedDisk;
@@ -16,9 +15,8 @@ use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
 use raftkv_core::watch::HubSettings;
-use raftkv_protocol::internal::Message;
-use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, PeerMessage, RaftBody, Revision};
-use raftkv_raft::{Index, Install, RoleName, Time, Write, WriteNumber};
+use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, Revision};
+use raftkv_raft::{Index, Install, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
 use super::connections::Cancelled;
@@ -27,13 +25,14 @@ use super::hangs::Hang;
 use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
-use super::space::KnownSpace;
 use super::tenants::CallName;
+use super::volume::Volume;
 use super::watch_threads::WatchThread;
 use super::watchers::WatchName;
 use super::workers::Workers;
 use super::{Attempt, Life, Micros, ProcessId};
 use crate::simulation::clock::{Clock, TRUE_RATE_PPM};
+use crate::simulation::observer::Conduct;
 use crate::simulation::operators::SparesCome;
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, seed_of, stream};
@@ -63,14 +62,17 @@ pub(super) struct Process {
     /// Time of its start, by the machine's clock.
     pub(super) started: Time,
     pub(super) node: Replica,
+    /// `None` before the log is created, and while a job has it.
     pub(super) log: Option<Log<SimulatedDisk>>,
+    /// Lets the log wait for disk space.
+    patience: Option<Arc<()>>,
     pub(super) reader: Option<LogReader<SimulatedDisk>>,
     /// Number of the current store.
     pub(super) store: StoreNumber,
     pub(super) history: History<SimulatedDisk>,
     pub(super) snapshots: Snapshots,
     pub(super) workers: Workers,
-    pub(super) space: KnownSpace,
+    pub(super) conduct: Conduct,
     pub(super) hang: Option<Hang>,
     pub(super) watches: WatchThread,
     /// Reader of pages of ranges. It keeps states open between pages.
@@ -106,12 +108,6 @@ pub(super) struct Process {
     pub(super) is_giving_up: bool,
     /// End of the history that is being given up, if its memtable was not flushed when the damage was found.
     pub(super) unflushed_damage: Option<Revision>,
-    /// Number of events since the last poll.
-    pub(super) handled: u32,
-    /// Vote or pre-vote request since the last poll: its sender, and the election deadline before it.
-    pub(super) vote_request: Option<(NodeId, Time)>,
-    /// Time of the last poll, by the machine's clock.
-    polled_at: Time,
 }
 
 impl Process {
@@ -123,12 +119,12 @@ impl Process {
         snapshots: Snapshots,
         watches: HubSettings,
     ) -> Process {
-        Process {
+        let mut process = Process {
             store,
             history,
             snapshots,
             workers: Workers::default(),
-            space: KnownSpace::default(),
+            conduct: Conduct::new(&node, started),
             hang: None,
             watches: WatchThread::new(watches),
             pages: Arc::default(),
@@ -140,8 +136,9 @@ impl Process {
             life,
             started,
             node,
-            reader: log.as_ref().map(Log::reader),
-            log,
+            reader: None,
+            log: None,
+            patience: None,
             writes: VecDeque::new(),
             syncing: None,
             last_append: 0,
@@ -157,59 +154,19 @@ impl Process {
             repair_steps: VecDeque::new(),
             is_giving_up: false,
             unflushed_damage: None,
-            handled: 0,
-            vote_request: None,
-            polled_at: Time(0),
-        }
+        };
+        log.into_iter().for_each(|log| process.use_log(log));
+        process
     }
 
-    /// Remembers the election deadline, which a refused vote must not change.
-    pub(super) fn note_vote_request(&mut self, message: &Message) {
-        let Message::Peer(PeerMessage::Raft(raft)) = message else {
-            return;
-        };
-        let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
-            return;
-        };
-        if matches!(
-            raft.body,
-            RaftBody::PreVoteRequest { .. } | RaftBody::VoteRequest { .. }
-        ) {
-            self.vote_request = Some((raft.from, core.election_deadline()));
-        }
+    pub(super) fn use_log(&mut self, mut log: Log<SimulatedDisk>) {
+        (self.reader, self.patience) = (Some(log.reader()), Some(log.wait_for_space()));
+        self.log = Some(log);
     }
 
-    /// Returns whether a refused vote request, without any other event, restarted the election timer (R6).
-    /// `longest` is the time after which a node that was not polled does not count the time since.
-    pub(super) fn timer_wrongly_restarted(
-        &mut self,
-        outputs: &[Output],
-        now: Time,
-        longest: Duration,
-    ) -> bool {
-        let handled = std::mem::take(&mut self.handled);
-        let polled_at = std::mem::replace(&mut self.polled_at, now);
-        let has_overslept = now.since(polled_at) > longest;
-        let Some((asker, before)) = self.vote_request.take() else {
-            return false;
-        };
-        let Some(core) = self.node.raft().filter(|core| core.role() == RoleName::Follower) else {
-            return false;
-        };
-        let is_refused = outputs.iter().any(|effect| match effect {
-            Output::Send {
-                message: PeerMessage::Raft(raft),
-                ..
-            } => {
-                let no_vote = matches!(
-                    raft.body,
-                    RaftBody::PreVoteReply { .. } | RaftBody::VoteReply { granted: false }
-                );
-                no_vote && raft.to == asker
-            }
-            _ => false,
-        });
-        handled == 1 && !has_overslept && is_refused && core.election_deadline() > before
+    /// Returns whether the log exists, and neither syncs nor waits for disk space.
+    pub(super) fn is_log_idle(&self) -> bool {
+        self.log.is_some() && self.syncing.is_none()
     }
 
     /// Returns the memory that the state machine uses for records, without leases and sessions.
@@ -230,11 +187,7 @@ impl Process {
 
     /// Returns whether no write is in progress, and a mark in the log proves the earlier ones complete.
     pub(super) fn is_at_rest(&self) -> bool {
-        self.log.is_some()
-            && self.syncing.is_none()
-            && self.install.is_none()
-            && self.writes.is_empty()
-            && !self.is_mark_arranged
+        self.is_log_idle() && self.install.is_none() && self.writes.is_empty() && !self.is_mark_arranged
     }
 
     pub(super) fn token(&mut self, waiting: Waiting) -> Token {
@@ -281,15 +234,12 @@ pub(super) struct Machine {
     pub(super) crash_at_effect: Option<ArmedCrash>,
     pub(super) crash_in_disk: Option<ArmedCrash>,
     pub(super) crash_in_flush: Option<ArmedCrash>,
-    /// Free disk space that is reported to the node.
-    pub(super) free_bytes: u64,
-    /// Whether a failing call is armed or the disk is full. The process may then stop without a violation.
-    pub(super) may_fail: bool,
+    pub(super) volume: Volume,
     /// Whether the disk was corrupted. Its data may then be refused.
     pub(super) is_rotten: bool,
     pub(super) damage: Damage,
-    /// Whether history or log have damage that costs no state.
-    pub(super) has_cold_damage: bool,
+    /// The files of history or log whose damage costs no state.
+    pub(super) damaged_files: BTreeSet<String>,
     /// A start may have given up the history before this revision.
     pub(super) given_up: Revision,
     /// Set once a start or recovery has found no history before this revision, and would warn.
@@ -332,6 +282,7 @@ impl Machine {
             address: address(slot, 0),
             config: None,
             directory: SimulatedDirectory::new(disk.clone()),
+            volume: Volume::of(&disk, plan.disk.volume_bytes),
             disk,
             base: TwinBase::new(),
             identity: identity(plan, slot, 0),
@@ -348,11 +299,9 @@ impl Machine {
             crash_at_effect: None,
             crash_in_disk: None,
             crash_in_flush: None,
-            free_bytes: u64::MAX,
-            may_fail: false,
             is_rotten: false,
             damage: Damage::default(),
-            has_cold_damage: false,
+            damaged_files: BTreeSet::new(),
             given_up: Revision(0),
             lost_history_before: None,
             quarantined_in: None,

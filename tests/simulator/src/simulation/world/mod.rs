@@ -34,6 +34,8 @@
 //! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
 //! strikes.rs        faults that wait for a coverage mark
+//! volume.rs         the size of a disk, and another program that fills it
+//! excuses.rs        the active faults of a disk, and the errors that they excuse
 //! hangs.rs          threads that hang for good
 //! cold_damage.rs    damaged history and log, which a node gives up
 //! damage.rs         damaged states and their repair
@@ -53,6 +55,7 @@ mod coroutine;
 mod crash_points;
 mod damage;
 mod directory;
+mod excuses;
 mod faults;
 mod floods;
 mod forwarding;
@@ -73,7 +76,6 @@ pub(crate) mod scripted;
 
 mod settle;
 mod snapshots;
-mod space;
 mod starts;
 mod storage;
 mod store;
@@ -81,6 +83,7 @@ mod strikes;
 mod tenants;
 mod upgrades;
 mod visitors;
+mod volume;
 mod watch_threads;
 mod watchers;
 mod wire;
@@ -369,12 +372,6 @@ pub(crate) struct World {
     is_quorum_lost: bool,
     /// Whether a cluster was recovered from one data directory.
     was_recovered: bool,
-    /// Whether any disk was nearly full at some time.
-    was_space_low: bool,
-    /// Whether any flush has found the disk full.
-    was_disk_full: bool,
-    /// The machines whose nodes can have been full: they have had less than half of their reserve, or no room for a snapshot.
-    have_been_full: Vec<usize>,
     arrivals: Vec<Arrival>,
     outputs_buffer: Vec<Output>,
     happened: u64,
@@ -412,7 +409,8 @@ impl World {
                     bytes: plan.raft.max_append_bytes,
                 },
                 Timekeeping::of(&scenario),
-            ),
+            )
+            .reporting_only(plan.only_invariant.clone()),
             trace: Trace::new(out),
             strikes: Strikes::default(),
             effects: 0,
@@ -423,9 +421,6 @@ impl World {
             is_over: false,
             is_quorum_lost: false,
             was_recovered: false,
-            was_space_low: false,
-            was_disk_full: false,
-            have_been_full: Vec::new(),
             arrivals: Vec::new(),
             outputs_buffer: Vec::new(),
             happened: 0,
@@ -573,14 +568,9 @@ impl World {
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
-        process.handled += 1;
-        let too_much = process.space.note(&process.node, local, &input);
-        process.node.handle(local, input);
-        let last = process.node.raft().map(|raft| raft.last().index.get());
-        if let Some(entry) = too_much.filter(|entry| Some(*entry) <= last) {
-            let what = format!("it stores the entry {entry} on a full disk");
-            self.observer.violate("I51", Some(id.slot), what);
-        }
+        let committed = self.observer.committed_for(id.slot);
+        let verdict = process.conduct.handle(&mut process.node, local, input, committed);
+        self.observer.judge(id.slot, verdict);
         self.wants_poll(id);
     }
 
@@ -642,9 +632,6 @@ impl World {
             .note(self.now, Some(to), Traced::Receive, fingerprint(&message), || {
                 describe(&message)
             });
-        if let Some(process) = self.machines[to].process_of(id.life) {
-            process.note_vote_request(&message);
-        }
         self.handle(id, message);
     }
 

@@ -64,8 +64,7 @@ impl World {
         self.begin_jobs();
         self.begin_operators_anew();
         // The command names a lack of space, and the operator frees some.
-        self.machines[node].disk.limit_free_bytes(None);
-        self.machines[node].base.set_full(false);
+        self.machines[node].make_room();
         if let Err(refusal) = self.recover_directory(node) {
             let what = format!("an intact directory was not recovered: {refusal}");
             return self.observer.violate("I27", Some(node), what);

@@ -46,6 +46,11 @@ impl World {
                 self.core_beside_hangs().unwrap_or_else(|| self.choose_core())
             }
         };
+        self.settle_with(core);
+    }
+
+    fn settle_with(&mut self, core: Vec<usize>) {
+        let ending = self.scenario.plan.ending;
         self.trace
             .note(self.now, None, Traced::Settle, [core.len() as u64, 0], || {
                 format!("core {core:?}")
@@ -97,13 +102,15 @@ impl World {
         terms.map(|raft| raft.term().0).max().unwrap_or(0)
     }
 
-    /// Handles a lost majority. Members changed while machines were lost, in an order that no operator could
-    /// foresee. The remaining machines only have to keep the safety invariants.
+    /// Handles a majority without its data. The faults leave a majority of each configuration, and of each that a
+    /// learner's promotion can give, so only a quarantine explains that. It can hit any node (R47).
     fn quorum_is_lost(&mut self) {
-        let may_be_lost = self.was_recovered || self.observer.has_accused();
-        let operators = &self.scenario.plan.operators;
-        if operators.changes_per_minute + operators.placements_per_minute == 0 && !may_be_lost {
-            let what = "no majority holds its data: more was lost than the plan allows".to_owned();
+        if !self.observer.has_accused() {
+            let in_force = self.observer.configurations_in_force();
+            let what = format!(
+                "only {:?} hold their data, which is no majority of {in_force:?}",
+                self.good_members()
+            );
             self.observer.violate("I20", None, what);
         }
         self.trace.note(self.now, None, Traced::Settle, [0, 1], || {
@@ -180,14 +187,14 @@ impl World {
             machine.crash_in_flush = None;
             machine.disk.heal();
             machine.base.heal();
-            machine.base.set_full(false);
             // The leader may be outside the core, and must accept writes.
-            machine.free_bytes = u64::MAX;
+            machine.make_room();
             if !is_core {
                 // A machine that is down stays down.
                 machine.is_given_up |= machine.process.is_none();
                 continue;
             }
+            machine.is_given_up = false;
             machine.stalled_until = 0;
             machine.slower_us = 0;
             machine.paused_until = self.now;
@@ -197,7 +204,6 @@ impl World {
                 self.queue.push(self.now, Happening::Start { slot, after });
             } else {
                 self.restart_stuck(slot);
-                self.restart_if_without_room(slot);
             }
         }
     }
@@ -290,8 +296,9 @@ impl World {
             self.ask(self.clients.mover(), Asked::Get, 0, 0);
         }
         if !self.can_go_on(&core) {
-            self.quorum_is_lost();
-            return;
+            // A machine outside the core has become a voter that the quorum needs, so it is healed too.
+            self.settling = None;
+            return self.settle_with(self.good_members());
         }
         let unrest = self.unrest(&core);
         let rests_since = self.settling.as_ref().and_then(|settling| settling.rests_since);

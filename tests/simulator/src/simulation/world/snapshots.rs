@@ -16,18 +16,13 @@ use super::store::StoreStep;
 use super::watch_threads::Order;
 use super::workers::{Job, Worker};
 use super::{ProcessId, World};
-use crate::simulation::schedule::Remains;
-
-/// One in this many snapshots finds a disk without room for a second copy.
-const TIGHT_ONE_IN: u32 = 4;
+use crate::simulation::observer::Needed;
 
 /// Snapshots of a process. A worker holds its lock while it is suspended, so the world never waits for one.
 pub(super) struct Snapshots {
     outgoing: Arc<Mutex<Outgoing<SimulatedDirectory>>>,
     incoming: Arc<Mutex<Incoming<SimulatedDirectory>>>,
     pub(super) received: ReceivedStores<SimulatedDirectory>,
-    /// Whether a snapshot has found the disk full. The node then waits for minutes, unless it measures more space.
-    pub(super) lacks_room: bool,
     /// The installed store, until the removal of the earlier ones begins.
     pub(super) installed: Option<StoreNumber>,
 }
@@ -39,7 +34,6 @@ impl Snapshots {
             outgoing: Arc::new(Mutex::new(Outgoing::new(part_bytes))),
             received: incoming.received(),
             incoming: Arc::new(Mutex::new(incoming)),
-            lacks_room: false,
             installed: None,
         }
     }
@@ -67,7 +61,7 @@ fn job_on<S: Send + 'static>(
     let work = move || {
         let mut incidents = Vec::new();
         let mut state = state.try_lock().expect("a worker runs one job at a time");
-        Ok((work(&mut state, &mut incidents)?, incidents))
+        Ok::<_, StoreError>((work(&mut state, &mut incidents)?, incidents))
     };
     Job::new(mean_us, work, move |world, (input, incidents)| {
         for incident in incidents {
@@ -81,7 +75,7 @@ fn job_on<S: Send + 'static>(
 
 impl World {
     pub(super) fn carry_out_for_snapshot(&mut self, id: ProcessId, output: Output) {
-        let (machine, sync_us) = (&mut self.machines[id.slot], self.scenario.plan.store.seal_us);
+        let (machine, sync_us) = (&self.machines[id.slot], self.scenario.plan.store.seal_us);
         let (Some(files), Some(process)) = (machine.files(id.life), &machine.process) else {
             return;
         };
@@ -125,13 +119,7 @@ impl World {
                     bytes,
                 };
                 let intact = (!process.node.is_state_damaged()).then_some(files);
-                // Such a reserve leaves room for a difference only.
-                let is_tight = machine.store_rng.u32(..TIGHT_ONE_IN) == 0;
-                let reserve_bytes = match self.script {
-                    Some(_) => process.node.settings().retention.reserve_bytes,
-                    None if is_tight => (1 << 40) + 1,
-                    None => 0,
-                };
+                let reserve_bytes = process.node.settings().retention.reserve_bytes;
                 let job = job_on(incoming, id, sync_us / 4, move |incoming, incidents| {
                     incoming
                         .take(&part, intact.as_ref(), reserve_bytes, incidents)
@@ -165,9 +153,10 @@ impl World {
             files.number,
             files.base.clone(),
         );
+        let reserve_bytes = process.node.settings().retention.reserve_bytes;
         let work = move || {
             let mut incoming = incoming.try_lock().expect("a worker runs one job at a time");
-            incoming.mend(job, &files, 0)
+            incoming.mend(job, &files, reserve_bytes)
         };
         let job = Job::new(sync_us / 4, work, move |world, input| {
             if matches!(&input, Some(Input::Mended(result)) if matches!(**result, Mended::Done { .. })) {
@@ -185,7 +174,7 @@ impl World {
                 let machine = &self.machines[id.slot];
                 if warning.kind == WarningKind::HistoryLost {
                     mark("snapshot: received as a difference");
-                } else if !machine.is_rotten && !machine.may_fail && !machine.has_cold_damage {
+                } else if !machine.has_damaged_files() && machine.disk.failures().is_empty() {
                     let what = format!("reports damage on an intact disk: {}", warning.text);
                     self.observer.violate("I20", Some(id.slot), what);
                 }
@@ -206,28 +195,12 @@ impl World {
         let Input::PartTaken { taken, .. } = &input else {
             return self.handle(id, input);
         };
-        if matches!(taken, PartOutcome::NoRoom) {
-            process.snapshots.lacks_room = true;
-            self.was_space_low = true;
-            self.have_been_full.push(id.slot);
-        }
         if let PartOutcome::Whole(state) = taken
             && let Some(received) = process.snapshots.received.get(state.store)
         {
             self.observer.flushed(id.slot, &received.files.base);
         }
         self.handle(id, input);
-        if self.now >= self.scenario.plan.length_us {
-            self.restart_if_without_room(id.slot);
-        }
-    }
-
-    /// Ends the wait of a node whose disk was full. Its measurements do not show that fault, nor its end.
-    pub(super) fn restart_if_without_room(&mut self, slot: usize) {
-        let process = self.machines[slot].process.as_ref();
-        if process.is_some_and(|process| process.snapshots.lacks_room) {
-            self.kill(slot, Remains::Synced, 0);
-        }
     }
 
     /// Switches the process to the received store. It becomes the current store after the running sync.
@@ -256,6 +229,8 @@ impl World {
             self.observer.violate("I15", Some(id.slot), what);
             return None;
         };
+        self.observer
+            .relies_on(id.slot, &machine.disk, Needed::History(store));
         (process.store, process.history) = (store, received.files.history);
         process.pages = Arc::default();
         process.refuses_from = None;
@@ -271,23 +246,22 @@ impl World {
         let disk = machine.disk.clone();
         let Some(process) = machine
             .process_of(id.life)
-            .filter(|process| process.syncing.is_none())
+            .filter(|process| process.is_log_idle())
         else {
             return;
         };
-        let (Some((install, store)), Some(log)) = (process.install.take(), &mut process.log) else {
+        let Some((install, store)) = process.install.take() else {
             return;
         };
-        let installed = jobs::install(log, &disk, &install, store);
-        (process.snapshots.installed, process.last_append) = (Some(store), self.now);
-        let Some(persisted) = self.survives(id, installed) else {
-            return;
-        };
-        self.observer.persisted(id.slot, install.number);
-        self.handle(id, persisted);
-        self.arrange_mark(id);
-        self.write_next(id);
-        self.remove_former_stores(id);
+        process.last_append = self.now;
+        let number = install.number;
+        let work = move |log: &mut _| jobs::install(log, &disk, &install, store);
+        self.on_log(id, work, move |world, _| {
+            if let Some(process) = world.machines[id.slot].process_of(id.life) {
+                process.snapshots.installed = Some(store);
+            }
+            world.persisted(id, number);
+        });
     }
 
     /// Removes the stores that an installed snapshot has replaced, once their workers have ended.
@@ -303,7 +277,7 @@ impl World {
         let directory = machine.directory.clone();
         let remove = move || {
             jobs::remove_stores(&directory, |other| other < store);
-            Ok(())
+            Ok::<_, StoreError>(())
         };
         let job = Job::new(self.scenario.plan.store.seal_us, remove, |_, ()| {});
         self.assign(id, Worker::Clean, job);

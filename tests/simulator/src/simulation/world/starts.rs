@@ -53,7 +53,7 @@ impl World {
             return;
         }
         if let Some(damage) = &opened.damage
-            && self.machines[slot].has_always_been_intact()
+            && !self.machines[slot].may_lose_state_with(&damage.to_string())
         {
             let what = format!("its start gives up the state on an intact disk: {damage}");
             self.observer.violate("I20", Some(slot), what);
@@ -87,7 +87,9 @@ impl World {
         machine.refused_identity = is_waiting(opened).then_some(former);
         if !is_waiting(opened) && opened.identity != former {
             // The flipped bit may be in the history of a state that has stayed.
-            machine.has_cold_damage |= machine.is_rotten && opened.log.is_some();
+            if machine.is_rotten && opened.log.is_some() {
+                machine.suspect_old_files();
+            }
             machine.forget_files();
         }
         if !machine.is_left_out {
@@ -108,10 +110,12 @@ impl World {
         } else if machine.is_rotten && is_damage {
             // It knows no other member, so it waits for an operator.
             machine.is_given_up = true;
-        } else if !machine.may_fail || (is_damage && !why.contains("Input/output error")) {
+        } else if !machine.may_refuse_with(why) {
             let what = format!("refuses to start on an intact disk: {why}");
             self.observer.violate("I20", Some(slot), what);
         }
+        // The process ends, and the faults of its calls with it.
+        self.machines[slot].disk_after_crash(Remains::PageCache);
         let after = self.machines[slot].life;
         self.queue
             .push(self.now + START_AGAIN_US, Happening::Start { slot, after });
@@ -149,6 +153,8 @@ impl World {
                 },
             )
         });
+        self.observer
+            .opened_directory(slot, &self.machines[slot].disk, log.is_some());
         self.observer.started(slot, restored.as_ref(), is_stand_in);
         let lost_before = self.machines[slot].lost_history_before;
         self.observer.past_given_up(self.machines[slot].given_up);
@@ -173,7 +179,7 @@ impl World {
         prepare(&mut start);
         // A snapshot has several parts, but arrives within the time that a healed cluster has to come to rest.
         let part_bytes = match &self.script {
-            Some(script) => script.snapshot_part_bytes.unwrap_or(SCRIPTED_PART_BYTES),
+            Some(_) => SCRIPTED_PART_BYTES,
             None => plan.disk.segment_size_bytes as usize * 4,
         };
         match Replica::new(start) {

@@ -1,16 +1,19 @@
 //! Disk executor of a process. It collects the pending writes, and handles them with one append and one sync,
-//! like the real log thread.
+//! like the real log thread, and waits for space on a full disk as that does.
 
 use std::fmt::Display;
 
+use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::internal::{Handled, Input};
 use raftkv_core::jobs;
-use raftkv_core::log::{Log, LogConfig, LogError, LogOwner, Marked};
+use raftkv_core::log::{Log, LogConfig, LogError, LogOwner};
 use raftkv_protocol::ClusterId;
-use raftkv_raft::Fetch;
+use raftkv_raft::{Fetch, WriteNumber};
 
 use super::starts::START_AGAIN_US;
+use super::workers::{Job, Worker};
 use super::{Happening, LogRequest, Micros, ProcessId, World};
+use crate::simulation::observer::Needed;
 use crate::simulation::random::exponential;
 use crate::simulation::schedule::Remains;
 use crate::simulation::trace::Traced;
@@ -37,38 +40,60 @@ impl World {
         self.now.max(machine.stalled_until) + takes + std::mem::take(&mut machine.damage.next_sync_us)
     }
 
+    /// Runs a job of the log's thread, unless an earlier one still waits for disk space. It takes no time unless it
+    /// has to wait too.
+    pub(super) fn on_log<T: Send + 'static>(
+        &mut self,
+        id: ProcessId,
+        work: impl FnOnce(&mut Log<SimulatedDisk>) -> Result<T, LogError> + Send + 'static,
+        then: impl FnOnce(&mut World, T) + Send + 'static,
+    ) {
+        let process = self.machines[id.slot].process_of(id.life);
+        let Some(mut log) = process.and_then(|process| process.log.take()) else {
+            return;
+        };
+        let work = move || work(&mut log).map(|done| (log, done));
+        let job = Job::new(0, work, move |world, (log, done)| {
+            if let Some(process) = world.machines[id.slot].process_of(id.life) {
+                process.log = Some(log);
+                then(world, done);
+            }
+        });
+        self.assign(id, Worker::Log, job);
+    }
+
     /// Writes the pending writes, unless the disk is busy.
     pub(super) fn write_next(&mut self, id: ProcessId) {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
-        if process.syncing.is_some() || process.install.is_some() || process.writes.is_empty() {
+        if !process.is_log_idle() || process.install.is_some() || process.writes.is_empty() {
             return;
         }
-        let Some(log) = &mut process.log else { return };
-        let batch = process.writes.make_contiguous();
-        let number = batch.last().map(|write| write.number);
-        let appended = log.append(batch);
-        process.writes.clear();
-        process.syncing = number;
+        let batch = Vec::from(std::mem::take(&mut process.writes));
+        process.syncing = batch.last().map(|write| write.number);
         process.last_append = self.now;
-        if self.survives(id, appended).is_some() {
-            let at = self.sync_done_at(id.slot);
-            self.queue.push(at, Happening::Synced(id));
-        }
+        self.on_log(
+            id,
+            move |log| log.append(&batch),
+            move |world, ()| {
+                let at = world.sync_done_at(id.slot);
+                world.queue.push(at, Happening::Synced(id));
+            },
+        );
     }
 
     pub(super) fn synced(&mut self, id: ProcessId) {
-        let Some(process) = self.machines[id.slot].process_of(id.life) else {
-            return;
-        };
-        let (Some(number), Some(log)) = (process.syncing.take(), &mut process.log) else {
-            return;
-        };
-        let synced = log.sync();
-        if self.survives(id, synced).is_none() {
-            return;
+        let process = self.machines[id.slot].process_of(id.life);
+        if let Some(number) = process.and_then(|process| process.syncing.take()) {
+            self.on_log(id, Log::sync, move |world, ()| world.persisted(id, number));
         }
+    }
+
+    /// Reports that the writes up to this one are durable.
+    pub(super) fn persisted(&mut self, id: ProcessId, number: WriteNumber) {
+        self.observer
+            .relies_on(id.slot, &self.machines[id.slot].disk, Needed::Log);
         self.observer.persisted(id.slot, number);
         self.trace
             .note(self.now, Some(id.slot), Traced::Persisted, [number.0, 0], || {
@@ -76,6 +101,10 @@ impl World {
             });
         self.handle(id, Input::Persisted(number));
         self.arrange_mark(id);
+        self.next_log_job(id);
+    }
+
+    fn next_log_job(&mut self, id: ProcessId) {
         self.cut_log(id);
         self.install_next(id);
         self.write_next(id);
@@ -101,9 +130,7 @@ impl World {
             return;
         }
         process.is_mark_arranged = false;
-        let Some(log) = &mut process.log else { return };
-        let marked: Result<Marked, LogError> = log.mark();
-        self.survives(id, marked);
+        self.on_log(id, Log::mark, move |world, _| world.next_log_job(id));
     }
 
     pub(super) fn arrange_read(&mut self, id: ProcessId, fetch: Fetch) {
@@ -127,6 +154,9 @@ impl World {
         let Some(input) = self.survives(id, fetched) else {
             return;
         };
+        if let Input::Fetched { entries, .. } = &input {
+            self.observer.fetched(id.slot, fetch.from, entries);
+        }
         let words = [fetch.from.get(), fetch.to.get()];
         self.trace
             .note(self.now, Some(id.slot), Traced::Fetched, words, || {
@@ -162,9 +192,9 @@ impl World {
         };
         let machine = &mut self.machines[id.slot];
         if let Some(process) = machine.process_of(id.life) {
-            process.reader = Some(log.reader());
-            process.log = Some(log);
+            process.use_log(log);
         }
+        self.observer.relies_on(id.slot, &machine.disk, Needed::Log);
         self.observer
             .log_created(id.slot, &request.bootstrap, request.hard_state);
         self.arrange_mark(id);
@@ -207,8 +237,8 @@ impl World {
                 error.to_string()
             });
         let machine = &self.machines[id.slot];
-        if !machine.may_fail && !machine.is_rotten {
-            let what = format!("its files failed on an intact disk: {error}");
+        if !machine.may_stop_with(&error.to_string()) {
+            let what = format!("stops, although no active fault of its disk explains that: {error}");
             self.observer.violate("I20", Some(id.slot), what);
         }
         self.kill(id.slot, Remains::PageCache, START_AGAIN_US);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_core::disk::simulated::steps::Step;
-use raftkv_core::internal::{Input, Measurement, Output};
+use raftkv_core::internal::{Input, Output};
 use raftkv_core::jobs::StoreFiles;
 use raftkv_core::life::SimulatedDirectory;
 use raftkv_core::replica::{LookupNumber, Quarantine};
@@ -23,6 +23,7 @@ use raftkv_raft::simulation::{buggify, mark};
 use super::scans::Scan;
 use super::workers::{Job, Worker};
 use super::{Happening, Micros, ProcessId, World};
+use crate::simulation::observer::Needed;
 use crate::simulation::random::exponential;
 use crate::simulation::trace::Traced;
 
@@ -36,6 +37,8 @@ const CHECK_ALL_FLUSHES: u64 = 10;
 const CHECK_FLUSHES_EVERY: u64 = 8;
 /// Minimum duration of an operation, except for a step of a worker.
 const LEAST_STEP_US: Micros = 20;
+/// Pause of a log that waits for disk space.
+const FULL_DISK_PAUSE_US: Micros = 100_000;
 /// Mean time that events wait to be written.
 const EVENTS_WAIT_US: Micros = 2_000;
 
@@ -95,11 +98,6 @@ fn is_checked(flushes: u64) -> bool {
 }
 
 impl World {
-    fn measure_space(&mut self, id: ProcessId) {
-        let bytes = self.machines[id.slot].free_bytes;
-        self.handle(id, Input::FreeSpace(Measurement::of_free(bytes)));
-    }
-
     /// Starts the continuous activities of a new process.
     pub(super) fn begin_store(&mut self, id: ProcessId) {
         self.check_whole_state(id);
@@ -133,6 +131,7 @@ impl World {
             StoreStep::LookUp(..) | StoreStep::WriteEvents | StoreStep::Trim(_) => {
                 self.now.max(machine.stalled_until) + takes
             }
+            StoreStep::Resume(_, Some(Step::Sleep)) => self.now + FULL_DISK_PAUSE_US,
             StoreStep::Resume(..) => self.now.max(machine.stalled_until) + takes - LEAST_STEP_US + 1,
             StoreStep::Report(_) | StoreStep::Measure | StoreStep::CheckFiles | StoreStep::Scan(_) => {
                 self.now + takes
@@ -188,7 +187,12 @@ impl World {
                 StoreStep::FlushMemtable(store, immutable, most_image_bytes),
             ),
             Output::TrimHistory { oldest_kept } => (plan.seal_us, StoreStep::Trim(oldest_kept)),
-            Output::CutLog { keep_from } => (plan.seal_us, StoreStep::Cut(keep_from)),
+            Output::CutLog { keep_from } => {
+                // The log removes only whole segments, so a wrong request often does no harm.
+                let last = keep_from.previous().unwrap_or(keep_from);
+                self.observer.log_cut(id.slot, last, &self.machines[id.slot].base);
+                (plan.seal_us, StoreStep::Cut(keep_from))
+            }
             // The simulator frees this memory when the effect is dropped.
             Output::Discard(_) => return,
             other => unreachable!("not for the state machine: {other:?}"),
@@ -277,9 +281,9 @@ impl World {
         if self.survives(id, Ok::<_, StoreError>(())).is_none() {
             return;
         }
-        let is_rotten = self.machines[id.slot].is_rotten;
-        let is_explained = |damage: &String| is_rotten || damage.contains("Input/output error");
-        let is_cut = of_log.is_some() && self.machines[id.slot].has_cold_damage;
+        let machine = &self.machines[id.slot];
+        let is_explained = |damage: &String| machine.is_rotten || machine.has_failed_with(damage);
+        let is_cut = of_log.is_some() && machine.has_damaged_files();
         if let Some(damage) = checked
             .damage
             .iter()
@@ -320,9 +324,7 @@ impl World {
     fn report_arrives(&mut self, id: ProcessId, input: Input) {
         let process = self.machines[id.slot].process_of(id.life);
         let is_flush = matches!(input, Input::MemtableFlushed { .. });
-        let lacks_space = matches!(input, Input::FlushLacksSpace { .. });
         let is_due = is_flush && process.is_some_and(|process| is_checked(process.flushes));
-        self.was_disk_full |= lacks_space;
         if let Input::FlushLacksSpace {
             widest_trim: Some(oldest_kept),
             ..
@@ -385,18 +387,23 @@ impl World {
         let files = self.files_of(id, store);
         let machine = &mut self.machines[id.slot];
         // The reserve is larger than these small states ever need.
-        let is_low = machine.free_bytes < self.scenario.plan.store.reserve_bytes;
+        let is_low = machine.disk.room_bytes() < self.scenario.plan.store.reserve_bytes;
         let most_image_bytes = if is_low { Some(0) } else { most_image_bytes };
         let (Some(files), Some(process)) = (files, machine.process_of(id.life)) else {
             return;
         };
         process.flushes += 1;
+        let events = Needed::Events(store, immutable.number());
+        self.observer.relies_on(id.slot, &files.disk, events);
         let (flushes, base, watched) = (process.flushes, files.base.clone(), files.history.clone());
         // The observer learns of lost history in the step that loses it, so it needs no incident.
         let flush = move || files.flush(&immutable, most_image_bytes, &mut |_| {}, &mut Vec::new());
         let job = Job::new(self.scenario.plan.store.flush_us, flush, move |world, flushed| {
             if matches!(flushed, Input::FlushLacksSpace { .. }) {
                 return world.report(id, REPORTED_AFTER_US, flushed);
+            }
+            if world.script.is_none() {
+                world.measure_space(id);
             }
             if is_checked(flushes) {
                 world.observer.flushed(id.slot, &base);
@@ -414,7 +421,7 @@ impl World {
     pub(super) fn tend_values(&mut self, id: ProcessId) {
         let plan = &self.scenario.plan.store;
         let machine = &mut self.machines[id.slot];
-        let (base, free_bytes) = (machine.base.clone(), machine.free_bytes);
+        let (base, free_bytes) = (machine.base.clone(), machine.disk.room_bytes());
         let room_bytes = free_bytes.saturating_sub(plan.reserve_bytes);
         let mut migration = ValueMigration::default().with_steps_of(machine.store_rng.usize(..1_000));
         let Some(process) = machine.process_of(id.life) else {
@@ -457,25 +464,22 @@ impl World {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
-        if process.syncing.is_some() || process.install.is_some() || process.log.is_none() {
-            return;
-        }
-        let Some(keep_from) = process.cut.take() else {
+        let is_free = process.is_log_idle() && process.install.is_none();
+        let Some(keep_from) = process.cut.take_if(|_| is_free) else {
             return;
         };
-        let machine = &mut self.machines[id.slot];
-        let base = machine.base.clone();
-        let log = machine
-            .process_of(id.life)
-            .and_then(|process| process.log.as_mut());
-        let Some(log) = log else { return };
-        let cut = log.cut_after(keep_from);
-        let now = log.base();
-        let Some(cut) = self.survives(id, cut) else { return };
-        self.observer.log_cut(id.slot, now, &base);
-        if let Some(base) = cut {
-            self.report(id, REPORTED_AFTER_US, Input::LogCut { base });
-        }
+        self.on_log(
+            id,
+            move |log| log.cut_after(keep_from),
+            move |world, cut| {
+                if let Some(base) = cut {
+                    world
+                        .observer
+                        .log_cut(id.slot, base.index, &world.machines[id.slot].base);
+                    world.report(id, REPORTED_AFTER_US, Input::LogCut { base });
+                }
+            },
+        );
     }
 
     /// Checks the complete state of a process, in both directions.

@@ -8,7 +8,7 @@ use raftkv_core::replica::Token;
 use raftkv_core::rights::{Edition, Need, Needs, Rights};
 use raftkv_protocol::{
     Answer, At, AuthCommand, CheckedCommand, Consistency, Guard, KeySpan, RangeRequest, Request, Response,
-    Revision, SigningKey, WatchRequest, WatchStart,
+    Revision, WatchRequest, WatchStart,
 };
 use raftkv_raft::Stamp;
 
@@ -18,6 +18,7 @@ use super::{Happening, Life, Micros, ProcessId, World};
 use crate::simulation::observer::{ProposalId, Sight};
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, exponential, stream};
+use crate::simulation::tenants::LOGIN_KEY;
 
 /// Time limit of a request.
 const PATIENCE_US: Micros = 2_000_000;
@@ -89,7 +90,7 @@ fn rights(edition: &Edition, name: Option<&str>) -> Rights {
 /// Draws a change of users. Half of them turn authentication on or off.
 fn draw_change(rng: &mut Rng) -> Request {
     Request::Write(match rng.u32(..4) {
-        0 => CheckedCommand::auth(AuthCommand::Enable(SigningKey([1; 32]))),
+        0 => CheckedCommand::auth(AuthCommand::Enable(LOGIN_KEY)),
         1 => CheckedCommand::auth(AuthCommand::Disable),
         _ => users::change(rng.u32(..)),
     })

@@ -2,17 +2,20 @@
 //! every file operation. Other workers, requests and crashes come in between.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
 
-use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::disk::simulated::steps::Step;
+use raftkv_core::disk::{Operation, SimulatedDisk};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageNumber, ScrubNumber, StoreError, StoreNumber};
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 
 use super::coroutine::{Coroutine, Progress};
+use super::machine::Machine;
 use super::store::StoreStep;
 use super::{Micros, ProcessId, World};
+use crate::simulation::observer::Needed;
 use crate::simulation::random::exponential;
 
 /// Approximate number of steps of a job, apart from a commit.
@@ -30,6 +33,8 @@ pub(super) enum Worker {
     SnapshotOut,
     SnapshotIn,
     Clean,
+    /// Its file operations follow each other at once, unless it waits for disk space.
+    Log,
 }
 
 impl Worker {
@@ -40,7 +45,7 @@ impl Worker {
             | Worker::Compact(store)
             | Worker::Page(store, _)
             | Worker::Scrub(store, _) => Some(store),
-            Worker::SnapshotOut | Worker::SnapshotIn | Worker::Clean => None,
+            Worker::SnapshotOut | Worker::SnapshotIn | Worker::Clean | Worker::Log => None,
         }
     }
 
@@ -55,6 +60,7 @@ impl Worker {
             Worker::Clean => 5,
             Worker::Page(..) => 6,
             Worker::Scrub(..) => 7,
+            Worker::Log => 8,
         }
     }
 }
@@ -69,13 +75,15 @@ pub(super) struct Job {
     takes_us: Micros,
     /// History that the job may give up for lack of disk space.
     may_give_up: Option<History<SimulatedDisk>>,
+    /// A write or sync of the job that an injected fault has failed.
+    failed: Option<Operation>,
 }
 
 impl Job {
     /// Creates a job that passes the result of `work` to `then`. An error stops the process.
-    pub(super) fn new<T: Send + 'static>(
+    pub(super) fn new<T: Send + 'static, E: Display + Send + 'static>(
         mean_us: Micros,
-        work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+        work: impl FnOnce() -> Result<T, E> + Send + 'static,
         then: impl FnOnce(&mut World, T) + Send + 'static,
     ) -> Job {
         let work = Coroutine::new(move || -> Report {
@@ -90,6 +98,7 @@ impl Job {
             work,
             takes_us: mean_us,
             may_give_up: None,
+            failed: None,
         }
     }
 
@@ -130,7 +139,7 @@ impl Workers {
                 Worker::Flush(_) => mark("workers: crash between two steps of a flush"),
                 Worker::Compact(_) => mark("workers: crash between two steps of a collection or migration"),
                 Worker::SnapshotIn => mark("workers: crash between two steps of the receipt of a snapshot"),
-                Worker::Page(..) | Worker::Scrub(..) | Worker::SnapshotOut | Worker::Clean => {}
+                Worker::Page(..) | Worker::Scrub(..) | Worker::SnapshotOut | Worker::Clean | Worker::Log => {}
             }
         }
     }
@@ -157,6 +166,7 @@ impl World {
         job.takes_us = match worker {
             // These have one step, between their view of the LSM store and their reads.
             Worker::Page(..) | Worker::Scrub(..) => job.takes_us * STEPS_OF_A_JOB,
+            Worker::Log => 0,
             _ => exponential(&mut machine.store_rng, job.takes_us),
         };
         let Some(process) = machine.process_of(id.life) else {
@@ -169,18 +179,35 @@ impl World {
 
     /// Runs the next step of a worker.
     pub(super) fn resume(&mut self, id: ProcessId, worker: Worker) {
-        let Some(process) = self.machines[id.slot].process_of(id.life) else {
+        let Machine {
+            process, disk, base, ..
+        } = &mut self.machines[id.slot];
+        let Some(process) = process.as_mut().filter(|process| process.life == id.life) else {
             return;
         };
         let jobs = process.workers.0.get_mut(&worker).expect("the worker is busy");
         let job = jobs.front_mut().expect("a busy worker has a job");
         let before = job.first_event();
-        let progress = job.work.resume();
+        let earlier_failures = disk.failures().len();
+        let mut progress = job.work.resume();
+        while worker == Worker::Log && matches!(progress, Progress::Suspended(step) if step != Step::Sleep) {
+            progress = job.work.resume();
+        }
+        let mut failures = disk.failures().into_iter().skip(earlier_failures);
+        job.failed = job.failed.or(failures.find(|failed| *failed != Operation::Read));
         if let Some(first_event) = job.first_event().filter(|after| Some(*after) > before) {
             self.observer.past_given_up(Revision(first_event.0 - 1));
         }
         match progress {
             Progress::Suspended(step) => {
+                match (worker, step) {
+                    (Worker::Flush(store), Step::Commit) => {
+                        self.observer.relies_on(id.slot, disk, Needed::Images(store))
+                    }
+                    (_, Step::Committed) => self.observer.ingested(id.slot, base),
+                    (_, Step::Sleep) => mark("workers: the log waited for disk space"),
+                    _ => {}
+                }
                 // The ingest writes its tables before the commit, which is most of a flush.
                 let mean_us = match step {
                     Step::Commit => job.takes_us / 2,
@@ -191,13 +218,17 @@ impl World {
                 }
             }
             Progress::Ended(report) => {
-                jobs.pop_front();
+                let failed = jobs.pop_front().and_then(|job| job.failed);
                 if jobs.is_empty() {
                     process.workers.0.remove(&worker);
                 } else {
                     self.arrange_store_step(id, 0, StoreStep::Resume(worker, None));
                 }
                 report(self, id);
+                if let Some(failed) = failed.filter(|_| self.machines[id.slot].process_id() == Some(id)) {
+                    let what = format!("continues after a failed {failed:?} of {worker:?}");
+                    self.observer.violate("I60", Some(id.slot), what);
+                }
                 self.remove_former_stores(id);
             }
         }

@@ -3,7 +3,7 @@
 use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{Command, ErrorCode, decode_command};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 
 use super::{WaitingWrite, Writes};
 use crate::replica::shared::core::Core;
@@ -37,6 +37,7 @@ fn judge(core: &mut Core, write: &WaitingWrite) -> Option<Verdict> {
     if fit == Some(Fit::Yes) || !write.command.grows_the_store() {
         return None;
     }
+    planted!("burst_refused_for_lack_of_space" => let fit = fit.map(|_| Fit::No));
     Some(match (space.voters.lack(), fit) {
         (Some(lack), _) => {
             let own = space.explanation().map(|own| format!(". On the leader, {own}"));

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::disk::simulated::UnsyncedSectors;
-use raftkv_core::disk::{Disk, DiskFile};
 use raftkv_core::internal::{Input, Measurement};
 use raftkv_core::life::Left;
 use raftkv_protocol::ClusterVersion;
 
 use super::{Cluster, micros};
 use crate::simulation::schedule::Remains;
+use crate::simulation::world::volume::Volume;
 
 /// Selects the results of one worker.
 pub type Results = fn(&Input) -> bool;
@@ -162,29 +162,20 @@ impl Cluster {
         self.machines[machine].checked = Some(checked);
     }
 
-    /// Reports the free disk space to a node. After the start, which finds plenty, only the script measures it.
+    /// Reports the free disk space to a node. After the start, only the script measures it.
     pub fn measure(&mut self, machine: usize, bytes: u64) {
         self.tell(machine, Input::FreeSpace(Measurement::of_free(bytes)));
     }
 
-    /// Gives a machine's disk a size, of which another program has taken a part. Reports the free space, and returns it.
-    pub fn measure_volume(&mut self, machine: usize, volume_bytes: u64, taken_bytes: u64) -> u64 {
-        let disk = &self.world.machines[machine].disk;
-        let names = disk.list().unwrap_or_default();
-        let files = names.iter().filter_map(|name| disk.open(name).ok()?.len().ok());
-        // The tables are not among the files of the simulated disk.
-        let used_bytes = files.sum::<u64>() + self.stored_bytes(machine);
-        let free_bytes = volume_bytes.saturating_sub(taken_bytes + used_bytes);
-        // The simulator does not run the log's wait for space, so a new file of the log must always fit, also after the small
-        // files of a snapshot.
-        let segment_bytes = self.world.scenario.plan.disk.segment_size_bytes;
-        disk.limit_free_bytes(Some(free_bytes + 4 * segment_bytes));
-        let measurement = Measurement {
-            volume_bytes,
-            ..Measurement::of_free(free_bytes)
-        };
-        self.tell(machine, Input::FreeSpace(measurement));
-        free_bytes
+    /// Gives a machine's disk a size. Its node learns of that from [`Cluster::measure_volume`].
+    pub fn resize(&mut self, machine: usize, size_bytes: u64) {
+        let machine = &mut self.world.machines[machine];
+        machine.volume = Volume::of(&machine.disk, Some(size_bytes));
+    }
+
+    /// Reports the true size and free space of its disk to a node.
+    pub fn measure_volume(&mut self, machine: usize) {
+        self.tell(machine, Input::FreeSpace(self.world.machines[machine].measure()));
     }
 
     /// Limits the free space of a machine's disk, and reports it to the node.

@@ -44,8 +44,6 @@ pub struct Script {
     pub cuts_asked: BTreeMap<usize, Index>,
     /// The defaults with which processes start.
     pub history_defaults: HistoryDefaults,
-    /// Size of the parts of a snapshot; `None`: a size for tiny states.
-    pub snapshot_part_bytes: Option<usize>,
     /// Whether processes start with the time of day.
     pub has_wall_clocks: bool,
     /// The kind of cluster that recoveries and restores make; `None`: that of the commands without `--drill` and `--supersede`.

@@ -4,10 +4,11 @@ use fastrand::Rng;
 use raftkv_core::store::AuthState;
 use raftkv_protocol::{
     AuthCommand, AuthImport, CheckedCommand, Guard, ImportedUser, KeySpan, LimitScope, Password, Permission,
-    PermissionKind, ROOT, RateLimit, Request, SigningKey, StoredToken,
+    PermissionKind, ROOT, RateLimit, Request, StoredToken,
 };
 
 use super::CallName;
+use crate::simulation::tenants::LOGIN_KEY;
 
 /// Number of users besides `root`. Each tenant acts as one of them, if that exists.
 const USERS: usize = 2;
@@ -45,7 +46,7 @@ pub(in super::super) fn change(draw: u32) -> CheckedCommand {
             import.users = vec![imported(ROOT, ROOT), imported(&user(number), &role)];
             AuthCommand::Import(import)
         }
-        4..8 => AuthCommand::Enable(SigningKey([1; 32])),
+        4..8 => AuthCommand::Enable(LOGIN_KEY),
         8 => AuthCommand::Disable,
         9..11 => AuthCommand::AddUser { name, password },
         11 => AuthCommand::DeleteUser(name),

@@ -1,0 +1,41 @@
+//! The wrong logic of the planted bugs in `apply.rs`.
+
+use raftkv_raft::{Envelope, Message, Raft, Write};
+
+pub(super) fn with_present_commit(mut write: Write, raft: &Raft) -> Write {
+    write.hard_state.commit = raft.commit();
+    write
+}
+
+pub(super) fn without_last_entry(mut write: Write) -> Write {
+    write.entries.pop();
+    write
+}
+
+pub(super) fn with_present_term(mut envelope: Envelope) -> Envelope {
+    if let Message::VoteRequest { last, .. } = &mut envelope.message {
+        last.term = envelope.term;
+    }
+    envelope
+}
+
+pub(super) fn in_next_term(mut envelope: Envelope) -> Envelope {
+    if matches!(envelope.message, Message::Heartbeat { .. }) {
+        envelope.term = envelope.term.next();
+    }
+    envelope
+}
+
+pub(super) fn with_own_commit(mut envelope: Envelope, raft: &Raft) -> Envelope {
+    if let Message::Heartbeat { commit, .. } = &mut envelope.message {
+        *commit = Some(raft.commit());
+    }
+    envelope
+}
+
+pub(super) fn committing_all(mut envelope: Envelope, raft: &Raft) -> Envelope {
+    if let Message::Append { commit, .. } = &mut envelope.message {
+        *commit = raft.last().index;
+    }
+    envelope
+}

@@ -1,0 +1,118 @@
+//! Does one process act correctly on what it has been told?
+//!
+//! These checks see only the inputs and outputs of one process, and its own clock. So they need no excuse for a
+//! partition or a wrong clock, and they report the wrong decision itself. For example, a vote for a candidate with an
+//! older log loses a write only if that candidate wins, but it is wrong in any case.
+//!
+//! ```text
+//! votes.rs       votes, campaigns, and the timer of elections
+//! leading.rs     the lease of a leader, and its quorum
+//! requests.rs    deadlines, fresh reads, and writes that are applied before their answer
+//! space.rs       full disks
+//! retention.rs   trims of history, and flushes without a cause
+//! ```
+
+mod leading;
+mod requests;
+mod retention;
+mod space;
+mod votes;
+
+use std::collections::BTreeSet;
+
+use raftkv_core::internal::{Input, Output, Replica};
+use raftkv_protocol::{PeerMessage, RaftMessage};
+use raftkv_raft::{Configuration, NodeId, Time};
+
+use super::Floor;
+
+/// A broken invariant, and what the process has done.
+pub(crate) type Verdict = Result<(), (&'static str, String)>;
+
+/// What one process has been told, and what it has promised.
+pub(crate) struct Conduct {
+    votes: votes::Votes,
+    leading: leading::Leading,
+    requests: requests::Requests,
+    space: space::Space,
+    retention: retention::Retention,
+    polled_at: Time,
+}
+
+impl Conduct {
+    pub(crate) fn new(node: &Replica, now: Time) -> Conduct {
+        Conduct {
+            votes: votes::Votes::new(node, now),
+            leading: leading::Leading::default(),
+            requests: requests::Requests::default(),
+            space: space::Space::default(),
+            retention: retention::Retention::new(now),
+            polled_at: now,
+        }
+    }
+
+    /// Passes an input to the node. `committed` is the end of the committed log of its cluster, if that is known.
+    pub(crate) fn handle(
+        &mut self,
+        node: &mut Replica,
+        now: Time,
+        input: Input,
+        committed: Option<Floor>,
+    ) -> Verdict {
+        self.votes.note(node, now, &input);
+        self.leading.note(&input);
+        self.requests.note(now, &input, committed);
+        self.retention.note(&input);
+        let offered = self.space.note(node, now, &input);
+        node.handle(now, input);
+        self.space.check_stored(node, now, offered)
+    }
+
+    /// Polls the node.
+    pub(crate) fn poll(
+        &mut self,
+        node: &mut Replica,
+        now: Time,
+        outputs: &mut Vec<Output>,
+        committed: Option<Floor>,
+    ) -> Verdict {
+        // A node does not count the time in which it has not run.
+        let since = now.since(std::mem::replace(&mut self.polled_at, now));
+        let awake = Some(since).filter(|since| *since <= 2 * node.settings().raft.heartbeat_interval);
+        let without_room = self.space.last_without_room(node, now);
+        self.leading.follow_quorum(node, now);
+        node.poll(now, outputs);
+        self.votes.check(node, now, outputs, awake.is_some())?;
+        self.leading.check(node, now, outputs, awake)?;
+        self.retention.check(node, now, outputs, &self.space)?;
+        self.space.check_refusals(outputs, &self.requests)?;
+        self.space.check(node, now, outputs, without_room)?;
+        self.requests.check(node, now, outputs, committed)
+    }
+}
+
+fn received(input: &Input) -> Option<&RaftMessage> {
+    match input {
+        Input::Peer(PeerMessage::Raft(message)) => Some(message),
+        _ => None,
+    }
+}
+
+fn sent(output: &Output) -> Option<&RaftMessage> {
+    match output {
+        Output::Send {
+            message: PeerMessage::Raft(message),
+            ..
+        } => Some(message),
+        _ => None,
+    }
+}
+
+/// The voters, and in a joint configuration also the former ones.
+fn halves(configuration: &Configuration) -> impl Iterator<Item = &BTreeSet<NodeId>> {
+    std::iter::once(&configuration.voters).chain(&configuration.outgoing)
+}
+
+fn is_quorum(configuration: &Configuration, counts: impl Fn(u64) -> bool) -> bool {
+    halves(configuration).all(|half| 2 * half.iter().filter(|voter| counts(voter.0)).count() > half.len())
+}

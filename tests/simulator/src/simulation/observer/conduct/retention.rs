@@ -1,0 +1,173 @@
+//! Checks that a leader trims history only for a cause (I53), and that entries without changes cost neither files nor
+//! flushes (I55).
+
+use std::time::Duration;
+
+use raftkv_core::internal::{Input, Output, Replica};
+use raftkv_protocol::{ClusterVersion, Command, Request, Revision, decode_command};
+use raftkv_raft::{Entry, EntryKind, RoleName, Time};
+
+use super::Verdict;
+use super::space::Space;
+
+/// Time after which silent voters count as low, if another one is (R104).
+const SILENCE_TOLERATED: Duration = Duration::from_secs(60);
+
+/// Memtables without events that history may list: the flushed one, the active one, and one that a trim refers to.
+const MOST_EMPTY_MEMTABLES: usize = 3;
+
+/// Budgets of at least this size take more than a few entries to fill.
+const AMPLE_BYTES: u64 = 32 << 10;
+const FEW_ENTRIES: u64 = 2;
+
+/// Number of needless flushes in a row. Single ones have many rare causes, such as a backup or a snapshot.
+const MOST_NEEDLESS_FLUSHES: u32 = 8;
+
+/// The state that a node has frozen for a flush.
+#[derive(Clone, Copy)]
+struct Frozen {
+    at: Time,
+    applied: u64,
+    /// Its revision, and the oldest one that it keeps.
+    revisions: (Revision, Revision),
+}
+
+pub(super) struct Retention {
+    started_at: Time,
+    volume_bytes: u64,
+    /// The events and the bytes of history after the last flush, and its memtables without events.
+    history: (u64, u64),
+    empty_memtables: usize,
+    /// Whether the cluster version of the latest flush lets it drop those.
+    drops_empty_history: bool,
+    /// Whether a client has asked this node for a trim.
+    is_trim_asked: bool,
+    frozen: Option<Frozen>,
+    needless_flushes: u32,
+}
+
+fn is_trim(payload: &[u8]) -> bool {
+    matches!(decode_command(payload), Ok(Command::KeepHistoryFrom { .. }))
+}
+
+impl Retention {
+    pub(super) fn new(now: Time) -> Retention {
+        Retention {
+            started_at: now,
+            volume_bytes: u64::MAX,
+            history: (0, 0),
+            empty_memtables: 0,
+            drops_empty_history: false,
+            is_trim_asked: false,
+            frozen: None,
+            needless_flushes: 0,
+        }
+    }
+
+    pub(super) fn note(&mut self, input: &Input) {
+        match input {
+            Input::FreeSpace(measurement) => self.volume_bytes = measurement.volume_bytes,
+            Input::MemtableFlushed { history, .. } => {
+                self.history = (history.events, history.bytes);
+                let empty = history
+                    .memtables
+                    .iter()
+                    .filter(|memtable| memtable.revisions.is_none());
+                if self.drops_empty_history {
+                    self.empty_memtables = empty.count();
+                }
+            }
+            Input::Request {
+                request: Request::Write(command),
+                ..
+            } => self.is_trim_asked |= is_trim(command.encoded()),
+            _ => {}
+        }
+    }
+
+    pub(super) fn check(&mut self, node: &Replica, now: Time, outputs: &[Output], space: &Space) -> Verdict {
+        if self.empty_memtables > MOST_EMPTY_MEMTABLES {
+            return Err((
+                "I55",
+                format!(
+                    "keeps the files of {} memtables without events",
+                    self.empty_memtables
+                ),
+            ));
+        }
+        let leads = node
+            .raft()
+            .filter(|raft| raft.role() == RoleName::Leader)
+            .map(|raft| raft.term());
+        for output in outputs {
+            match output {
+                Output::Write(write) if leads.is_some() && !self.may_trim(node, now, space) => {
+                    let is_own =
+                        |entry: &&Entry| entry.kind == EntryKind::Command && Some(entry.id.term) == leads;
+                    if write
+                        .entries
+                        .iter()
+                        .filter(is_own)
+                        .any(|entry| is_trim(&entry.payload))
+                    {
+                        let what =
+                            "trims history within its budget, although a majority of the disks is normal";
+                        return Err(("I53", what.to_owned()));
+                    }
+                }
+                Output::Seal { .. } => self.check_freeze(node, now)?,
+                Output::FlushMemtable { immutable, .. } => {
+                    self.drops_empty_history =
+                        immutable.flush_metadata().cluster_version() >= ClusterVersion::V6;
+                }
+                Output::OpenSnapshot(_) => self.needless_flushes = 0,
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn may_trim(&self, node: &Replica, now: Time, space: &Space) -> bool {
+        let ((events, bytes), limits) = (self.history, &node.settings().retention.history);
+        let (is_majority_low, is_any_low) = space.may_lack_room(node, now);
+        self.is_trim_asked
+            || node.settings().history_defaults.revisions.is_some()
+            || limits.max_age_us < u64::MAX
+            || events > limits.max_events
+            || bytes > limits.max_bytes.min(self.volume_bytes / 4)
+            || is_majority_low
+            || is_any_low && now.since(self.started_at) >= SILENCE_TOLERATED
+    }
+
+    fn check_freeze(&mut self, node: &Replica, now: Time) -> Verdict {
+        let Some(store) = node.store() else { return Ok(()) };
+        let frozen = Frozen {
+            at: now,
+            applied: store.applied().map_or(0, |applied| applied.get()),
+            revisions: (store.revision(), store.oldest_kept()),
+        };
+        let settings = node.settings();
+        let has_room = settings
+            .store
+            .memtables_bytes
+            .min(settings.retention.freeze_log_bytes)
+            >= AMPLE_BYTES;
+        let is_needless = self.frozen.replace(frozen).is_some_and(|before| {
+            before.revisions == frozen.revisions
+                && (before.applied + 1..=before.applied + FEW_ENTRIES).contains(&frozen.applied)
+                && now.since(before.at) < settings.retention.freeze_age
+        });
+        self.needless_flushes = if has_room && is_needless {
+            self.needless_flushes + 1
+        } else {
+            0
+        };
+        if self.needless_flushes > MOST_NEEDLESS_FLUSHES {
+            return Err((
+                "I55",
+                "flushes again and again, although its entries change no key".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
