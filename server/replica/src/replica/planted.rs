@@ -68,6 +68,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the former machine of a moved member takes its place again (R108)",
     ),
     (
+        "former_machine_without_entries_welcomed",
+        "the former machine of a node that has moved right after its admission takes its place again (R108)",
+    ),
+    (
         "first_speaker_keeps_the_identity",
         "a member that lags refuses the moved node in favour of its former machine (R108)",
     ),
@@ -162,6 +166,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
     (
         "start_of_another_member_ignored",
         "a node that an older copy elects uses a term that the copy has forgotten (R109)",
+    ),
+    (
+        "founder_with_other_peers_not_admitted",
+        "a founder without a log stays outside for good once its `--peers` have been updated (I20)",
     ),
     (
         "founded_beside_damaged_files",

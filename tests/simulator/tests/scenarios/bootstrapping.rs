@@ -391,6 +391,43 @@ fn node_that_dies_while_its_log_is_made_is_found_again() {
 }
 
 #[test]
+fn founder_without_a_log_is_let_in_with_the_peers_of_a_changed_cluster() {
+    let mut cluster = three_unformed(11);
+    cluster.hold_creation(2, true);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("two have a leader", |cluster| cluster.leader().is_some());
+    cluster.kill(2);
+    cluster.hold_creation(2, false);
+    // The second node moves, and the operator updates `--peers` everywhere, as the manual says.
+    for machine in 1..3 {
+        let mut settings = cluster.settings(machine).clone();
+        settings.introduction.peers[1].1 = address(9);
+        settings.introduction.address = settings.introduction.peers[machine].1.clone();
+        cluster.reconfigure(machine, settings);
+        cluster.start(machine);
+    }
+    cluster.run_until("all are ready", Cluster::all_ready);
+    assert_eq!(cluster.membership(2), cluster.membership(0));
+}
+
+#[test]
+fn founder_with_other_peers_is_let_in_when_the_election_needs_it() {
+    let mut cluster = three_unformed(11);
+    cluster.hold_creation(2, true);
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_until("two have a leader", |cluster| cluster.leader().is_some());
+    cluster.kill(2);
+    cluster.kill(0);
+    cluster.hold_creation(2, false);
+    cluster.run_until("no leader is left", |cluster| cluster.leader().is_none());
+    cluster.reconfigure(2, config(3, &[2, 3]));
+    cluster.start(2);
+    cluster.run_until("the other two have a leader", |cluster| {
+        cluster.leader().is_some()
+    });
+}
+
+#[test]
 fn clusters_of_two_nodes_formed_alone_stay_apart_and_say_so() {
     let mut cluster = Cluster::new(vec![config(1, &[]), config(2, &[])], 12);
     (0..2).for_each(|machine| cluster.start(machine));

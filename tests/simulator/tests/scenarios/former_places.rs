@@ -55,6 +55,32 @@ fn r110_a_new_member_ignores_the_machine_of_a_removed_founder() {
 }
 
 #[test]
+fn r108_a_former_machine_that_has_received_no_entry_is_fenced() {
+    let mut cluster = site(3, 2, 47);
+    cluster.reconfigure(3, joiner(4, 1));
+    cluster.start(3);
+    cluster.ask(0, add(name(4)));
+    cluster.run_until("it has a log", |cluster| cluster.is_formed(3));
+    cluster.kill(3);
+    cluster.copy_directory(3, 4);
+    list(&mut cluster, 4, &[]);
+    cluster.start(4);
+    cluster.run_until("it votes at its new address", |cluster| {
+        let members = cluster.node(0).status(cluster.now).members;
+        members
+            .iter()
+            .any(|member| member.voter && member.address == address(5))
+    });
+    write(&mut cluster, 4, "late");
+    cluster.kill(4);
+    cluster.run_for(WHILE);
+    cluster.start(3);
+    cluster.run_for(WHILE);
+    assert!(is_fenced(&cluster, 3), "{}", why_not_ready(&cluster, 3));
+    assert!(why_not_ready(&cluster, 3).contains("node4 has moved to 127.0.0.1:7005"));
+}
+
+#[test]
 fn r110_a_member_that_has_missed_a_move_catches_up_beside_a_drill() {
     let mut cluster = site(3, 1, 45);
     cluster.kill(1);

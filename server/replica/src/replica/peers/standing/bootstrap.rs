@@ -17,7 +17,7 @@ pub(crate) struct Bootstrapped {
     /// Configuration in the entry, or, for a node that joined later, the one that admitted it.
     pub(crate) membership: Membership,
     pub(crate) entry: Entry,
-    /// Public id of a node that joined later.
+    /// Public id of a node that has got an admission.
     pub(crate) admitted_as: Option<MemberId>,
 }
 
@@ -34,13 +34,10 @@ impl Bootstrapped {
     /// started with.
     pub(super) fn accept(bootstrap: &Bootstrap, ours: &Introduction) -> Option<Bootstrapped> {
         let membership = Membership::decode(&bootstrap.configuration).ok()?;
-        let members = membership.members.iter();
-        let mut listed = Vec::from_iter(members.map(|member| (member.name.clone(), member.address.clone())));
-        listed.sort();
         let fits = (bootstrap.to, bootstrap.cluster) == (ours.identity, membership.cluster)
             && is_named(ours, &membership)
-            && listed == ours.peers
-            && membership.configuration().voters.len() == listed.len();
+            && are_peers_of(ours, &membership)
+            && membership.configuration().voters.len() == membership.members.len();
         fits.then(|| Bootstrapped::of(membership, Bytes::copy_from_slice(&bootstrap.configuration)))
     }
 
@@ -104,6 +101,14 @@ impl Bootstrapped {
             quarantine: None,
         }
     }
+}
+
+/// Returns whether a node was started with exactly these members as its peers.
+pub(super) fn are_peers_of(node: &Introduction, membership: &Membership) -> bool {
+    let members = membership.members.iter();
+    let mut listed = Vec::from_iter(members.map(|member| (member.name.clone(), member.address.clone())));
+    listed.sort();
+    listed == node.peers
 }
 
 fn is_named(ours: &Introduction, membership: &Membership) -> bool {

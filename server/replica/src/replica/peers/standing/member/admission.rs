@@ -14,6 +14,7 @@ use raftkv_protocol::{
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, RoleName, Time};
 
+use super::super::bootstrap::are_peers_of;
 use super::super::decision::lists;
 use super::super::{REPEAT_INTERVAL, send, send_version};
 use crate::replica::peers::Peers;
@@ -57,7 +58,7 @@ impl Core {
         }))
     }
 
-    /// Likewise for a node that was admitted later.
+    /// Likewise for any member, whatever its `--peers`.
     fn admission_for(&self, to: NodeId) -> Option<PeerMessage> {
         Some(PeerMessage::Membership(MembershipMessage::Admit(Admission {
             to,
@@ -122,7 +123,7 @@ impl Peers {
             // The node is notified when it is admitted; an earlier answer would only alarm its operator.
             return self.grow_by(core, theirs);
         }
-        match self.way_in(core, theirs.identity) {
+        match self.way_in(core, theirs) {
             Some(message) => send(&theirs.address, message, out),
             None => self.introduce(core, now, &theirs.address, out),
         }
@@ -148,7 +149,7 @@ impl Peers {
         if !core.is_member(theirs.identity) && (is_reserved || self.is_wanted_peer(core, theirs)) {
             self.grow_by(core, theirs);
         }
-        match self.way_in(core, theirs.identity) {
+        match self.way_in(core, theirs) {
             Some(message) => send(&theirs.address, message, out),
             None if request.way == JoinRequestPath::Direct => {
                 self.introduce(core, now, &theirs.address, out);
@@ -171,17 +172,20 @@ impl Peers {
 
     /// The bootstrap entry or the admission for a member without a log. Any other newcomer gets this node's introduction,
     /// from which it derives the command that admits it.
-    fn way_in(&self, core: &Core, identity: NodeId) -> Option<PeerMessage> {
-        let node = raft::NodeId(identity.0);
+    fn way_in(&self, core: &Core, theirs: &Introduction) -> Option<PeerMessage> {
+        let (identity, node) = (theirs.identity, raft::NodeId(theirs.identity.0));
         core.members.current().member(node)?;
         if self.has_had_a_log(core, identity) {
             // It has lost its votes and acknowledgements with that log, so it must not return under this identity (R44).
             mark("member came back without its log");
             return None;
         }
-        let first = core.members.first();
-        if first.is_some_and(|first| first.member(node).is_some()) {
-            return core.bootstrap_for(identity);
+        if let Some(first) = core.members.first().filter(|first| first.member(node).is_some()) {
+            // A founder whose `--peers` have changed since refuses the bootstrap entry. There may be no leader without its vote.
+            return match are_peers_of(theirs, &first) || mutant("founder_with_other_peers_not_admitted") {
+                true => core.bootstrap_for(identity),
+                false => core.admission_for(identity),
+            };
         }
         // Only the leader knows whether the node has acknowledged entries before. An uncommitted configuration may be rolled
         // back, and must not create a log.

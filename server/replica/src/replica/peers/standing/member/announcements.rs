@@ -205,9 +205,18 @@ impl Peers {
         seen: Option<&Residence>,
     ) -> Option<Ruling> {
         planted!("outdated_process_welcomed" => return None);
+        // A log that ends before the admission of its node has no address to compare.
+        let has_left = seen.is_none()
+            && (core.members.roster()).has_been_at(
+                core.members.first(),
+                presence.identity,
+                &presence.address,
+            )
+            && !mutant("former_machine_without_entries_welcomed");
         let missed = |as_of| {
             let record = core.residence(presence.identity, as_of)?;
-            has_missed(&presence.address, seen, Some(&record)).then_some(record.address)
+            let is_left_behind = has_left && presence.address != record.address;
+            (is_left_behind || has_missed(&presence.address, seen, Some(&record))).then_some(record.address)
         };
         let latest = missed(core.raft.last().index);
         if let Some(address) = missed(core.raft.commit()).filter(|_| latest.is_some()) {
