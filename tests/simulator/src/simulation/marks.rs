@@ -68,7 +68,6 @@ pub const WAITING: &[(&str, &str)] = &[
         "the only voter takes part again, nobody spoke of a rival",
         "nothing: it occurs at most twice in 2500 seeds, and a test of the replica reaches it",
     ),
-    ("foreign cluster met", "two clusters in one world"),
     (
         "founding refused",
         "nothing: a machine restarts during the bootstrap that includes it, five times in 2500 seeds",
@@ -93,10 +92,6 @@ pub const WAITING: &[(&str, &str)] = &[
     (
         "a second cluster serves again, nobody lists it any more",
         "the loss of all members of the older cluster, which is rare; the tests of the replica cover it",
-    ),
-    (
-        "called by a member of another cluster",
-        "two clusters in one world",
     ),
     (
         "scrub asked for",

@@ -33,6 +33,7 @@
 //! strikes.rs    faults that wait for a coverage mark
 //! damage.rs     faults that damage a state
 //! stalls.rs     hanging workers, stalled links, exchanged addresses
+//! disasters.rs  copies, restores and recoveries of directories; other clusters
 //! schedule.rs   timed steps of a run, as data
 //! operators.rs  membership changes and other operations
 //! tenants.rs    plan for transactions, leases, sessions
@@ -43,7 +44,6 @@
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
 //! world/        machines, disks, clients, faults; in `scripted/`, the same world for scripts
-//! stories/      scripts with random moves: lost disks, moved and copied directories, renewals during stalls
 //! observer/     invariants I1 to I36
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
@@ -73,9 +73,9 @@
 //!
 //! Some runs take backups. Each complete backup is restored and compared with the model (`world/backups.rs`).
 //!
-//! Some runs lose a majority permanently. One data directory is then recovered into a new cluster, which the
-//! other machines join while members of the old cluster still run. `observer/recovered.rs` lists which data
-//! may be lost in this case.
+//! Some runs have *disasters* (`disasters.rs`): directories are copied, rolled back, recovered or restored, many disks are lost,
+//! and other clusters run beside the one that clients use. Each cluster has its own observer (`observer/clusters.rs`), and
+//! `world/promises.rs` decides which of these actions the manual promises to survive.
 //!
 //! Not covered here: the driver (sockets, threads, real disks) and the tables of the LSM engine, which run only in
 //! the tests with real files; forced changes after which no majority holds
@@ -83,6 +83,7 @@
 
 mod clock;
 mod damage;
+mod disasters;
 mod fault;
 mod floods;
 mod jobs;
@@ -102,7 +103,6 @@ mod search;
 mod shrink;
 pub mod speed;
 mod stalls;
-mod stories;
 mod strikes;
 mod swarm;
 pub mod sweep;
@@ -110,6 +110,7 @@ mod tenants;
 mod trace;
 mod world;
 
+pub use disasters::{Disaster, Replacement, Source};
 pub use fault::FaultKind;
 pub use floods::FloodPlan;
 pub use jobs::JobPlan;
@@ -123,9 +124,8 @@ pub use run::{Options, Outcome, Statistics, run};
 pub use schedule::{
     Action, Asked, DiskCall, LeaderFault, NodeSet, Remains, Scenario, ScheduleError, Step, Thread,
 };
-pub use search::{Found, in_parallel, run_worlds, search, search_until};
+pub use search::{Found, in_parallel, run_seed, search, search_until};
 pub use shrink::shrink;
-pub use stories::run_story_of;
 pub use strikes::{Strike, Victim};
 pub use tenants::{Call, TenantPlan};
 pub use world::scripted::{Cluster, DirectoryCopy, Results, Rot, Script};

@@ -2,7 +2,7 @@
 
 use raftkv_raft::simulation as core;
 
-use super::search::run_worlds;
+use super::search::run_seed;
 use super::speed::thread_cpu_seconds;
 
 /// Returns name and description of all planted bugs.
@@ -46,7 +46,7 @@ pub fn hunt(name: &'static str, first_seed: u64, most_seconds: f64) -> Hunt {
     let start = thread_cpu_seconds();
     let used = || thread_cpu_seconds() - start;
     let mut seeds = (first_seed..).take_while(|_| used() < most_seconds);
-    let find = seeds.find_map(|seed| Some((seed, run_worlds(seed, Some(name)).broken()?)));
+    let find = seeds.find_map(|seed| Some((seed, run_seed(seed, Some(name)).broken()?)));
     Hunt {
         cpu_seconds: used().min(most_seconds),
         find,

@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 
+use super::disasters::MOST_MACHINES;
 use super::plan::{NetworkPlan, Plan};
 use super::queue::Micros;
 use super::random::{Stream, chance_ppm, exponential, stream};
@@ -17,8 +18,6 @@ struct Link {
     cuts: u32,
     /// Extra delay of each message, in microseconds.
     slower_us: u64,
-    /// Each message is also late by a random time up to this one, so messages overtake each other.
-    lag_us: u64,
     /// End of the current congestion. Messages sent before it arrive after it.
     clogged_until: Micros,
     /// Arrival time of the latest message. As on a TCP connection, messages stay in order unless reordering
@@ -48,12 +47,21 @@ pub(crate) struct Network {
 
 impl Network {
     pub(crate) fn new(plan: &Plan) -> Network {
-        let links = (0..plan.nodes * plan.nodes)
+        let nodes = plan.nodes.max(MOST_MACHINES);
+        // The links of further machines do not change the random streams of the others.
+        let stream_of = |(from, to): (usize, usize)| match from.max(to) < plan.nodes {
+            true => from * plan.nodes + to,
+            false => (nodes + from) * nodes + to,
+        };
+        let links = (0..nodes * nodes)
             .map(|link| Link {
-                rng: stream(plan.seed, Stream::Link, link as u64),
+                rng: stream(
+                    plan.seed,
+                    Stream::Link,
+                    stream_of((link / nodes, link % nodes)) as u64,
+                ),
                 cuts: 0,
                 slower_us: 0,
-                lag_us: 0,
                 clogged_until: 0,
                 last_arrival: 0,
                 is_healed: false,
@@ -70,7 +78,7 @@ impl Network {
                 ..plan.network
             },
             links,
-            nodes: plan.nodes,
+            nodes,
         }
     }
 
@@ -91,9 +99,7 @@ impl Network {
             return;
         }
         let at = link.arrival(now, plan);
-        let at = if link.lag_us > 0 {
-            at + link.rng.u64(..link.lag_us)
-        } else if chance_ppm(&mut link.rng, plan.reordered_ppm) {
+        let at = if chance_ppm(&mut link.rng, plan.reordered_ppm) {
             at + link.rng.u64(..=plan.reorder_us)
         } else {
             link.last_arrival = link.last_arrival.max(at);
@@ -137,12 +143,6 @@ impl Network {
         self.plan.delay_us = 0;
         self.all()
             .for_each(|(from, to, link)| link.slower_us = delay_us(from, to));
-    }
-
-    pub(crate) fn set_lag(&mut self, sender: usize, most_us: u64) {
-        self.all()
-            .filter(|(from, ..)| *from == sender)
-            .for_each(|(.., link)| link.lag_us = most_us);
     }
 
     pub(crate) fn set_loss(&mut self, lost_ppm: u32) {

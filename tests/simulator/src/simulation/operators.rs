@@ -78,16 +78,6 @@ pub enum Operation {
         #[serde(default = "unforced")]
         force: Force,
     },
-    /// Recovers from the permanent loss of a majority. A cluster with one member is made from this node's
-    /// data directory. The other machines get empty disks and are configured to join it.
-    Recover {
-        /// Slot of the node.
-        node: usize,
-        /// Nodes that return with their old data, and run beside the new cluster for a while.
-        left_out: NodeSet,
-        /// Time for which they run, in microseconds.
-        for_us: u64,
-    },
     /// Restarts a node under another address, with its identity and data.
     Move {
         /// Slot of the node.
@@ -178,7 +168,6 @@ impl Operation {
             Operation::Transfer { .. }
             | Operation::Move { .. }
             | Operation::Swap { .. }
-            | Operation::Recover { .. }
             | Operation::Prefer(_)
             | Operation::Voters(_)
             | Operation::Roster(_) => self,
@@ -222,44 +211,6 @@ pub(super) fn draw_operators(plan: &mut Plan, profile: &Profile) {
     if rng.u32(..3) == 0 {
         operators.placements_per_minute = rate(rng, 10, 300);
     }
-}
-
-/// Draws, in one of twelve runs, a permanent loss of the majority, and the recovery of one machine's data.
-pub(super) fn draw_recovery(plan: &Plan, profile: &Profile) -> Vec<Step> {
-    let rng = &mut stream(plan.seed, Stream::Operators, 7);
-    if !profile.has(Part::Recovery, rng.u32(..12) == 0 && plan.ending != Ending::Calm) {
-        return Vec::new();
-    }
-    let nodes = plan.nodes;
-    let node = rng.usize(..nodes);
-    let at_us = plan.length_us / 100 * rng.u64(20..70);
-    let operation = Operation::Recover {
-        node,
-        left_out: NodeSet(rng.u8(..)),
-        for_us: log_uniform(rng, 10_000, 8_000_000),
-    };
-    let operate = |at_us, via, operation| Step {
-        at_us,
-        action: Action::Operate {
-            operation,
-            via,
-            patience_us: 4_000_000,
-        },
-    };
-    let mut steps = vec![operate(at_us, node, operation)];
-    // Each machine is admitted and promoted as soon as possible.
-    let mut later_us = at_us;
-    while steps.len() < 4 * nodes && later_us < plan.length_us {
-        later_us += exponential(rng, 600_000).max(1);
-        let enters = Operation::Enter {
-            node: rng.usize(..nodes),
-            at: node,
-            promotion: Promotion::CaughtUp,
-            force: Force::No,
-        };
-        steps.push(operate(later_us, node, enters));
-    }
-    steps
 }
 
 pub(super) fn draw_operations(plan: &Plan) -> Vec<Step> {

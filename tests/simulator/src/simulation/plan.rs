@@ -601,11 +601,4 @@ impl Plan {
     pub fn bootstrapping_nodes(&self) -> usize {
         self.nodes - self.operators.spares
     }
-
-    /// Returns how many of these nodes may lose their data before the cluster exists, so that a majority
-    /// keeps good copies.
-    #[must_use]
-    pub fn expendable_nodes(&self) -> usize {
-        (self.bootstrapping_nodes() - 1) / 2
-    }
 }

@@ -15,14 +15,11 @@ use super::plan::{Ending, Plan};
 use super::random::{Stream, stream};
 use super::run::{Options, Outcome, run};
 use super::schedule::{Action, Scenario, Step};
-use super::stories::{Story, run_story};
 
 /// The draws that a run does not leave to its seed. The default fixes nothing.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Profile {
-    /// A story. The other fields do not apply to it.
-    story: Option<Story>,
     /// A file of `tests/schedules`. The seed then decides only delays and other details of the world.
     schedule: Option<String>,
     pub(super) nodes: Option<usize>,
@@ -52,6 +49,7 @@ pub(super) enum Part {
     Connections,
     Crossing,
     Damage,
+    Disasters,
     Flood,
     Hang,
     History,
@@ -64,7 +62,6 @@ pub(super) enum Part {
     LostFiles,
     Operators,
     ReadOutages,
-    Recovery,
     Replay,
     Scrubs,
     Short,
@@ -124,14 +121,11 @@ impl Profile {
         tables.keys().map(named).collect()
     }
 
-    /// Returns the scenario of a seed; `None` for a story.
+    /// Returns the scenario of a seed.
     ///
     /// # Errors
     /// If the schedule cannot be read, or `plan` does not fit a plan.
-    pub fn scenario(&self, seed: u64) -> Result<Option<Scenario>, String> {
-        if self.story.is_some() {
-            return Ok(None);
-        }
+    pub fn scenario(&self, seed: u64) -> Result<Scenario, String> {
         let mut scenario = match &self.schedule {
             Some(file) => {
                 let saved = Scenario::load(&in_tests("schedules").join(file));
@@ -151,7 +145,7 @@ impl Profile {
             }));
         }
         scenario.steps.sort_by_key(|step| step.at_us);
-        Ok(Some(scenario))
+        Ok(scenario)
     }
 
     /// Runs a seed.
@@ -160,11 +154,7 @@ impl Profile {
     /// If the schedule has become unreadable since [`Profile::all`].
     #[must_use]
     pub fn run(&self, seed: u64, options: Options) -> Outcome {
-        if let Some(story) = &self.story {
-            return run_story(story, seed, options);
-        }
-        let scenario = self.scenario(seed).ok().flatten();
-        run(&scenario.expect("the profile was checked"), options)
+        run(&self.scenario(seed).expect("the profile was checked"), options)
     }
 
     /// Returns whether a run has a part: as drawn, unless the profile lists the parts.

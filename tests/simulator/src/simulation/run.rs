@@ -62,7 +62,7 @@ pub struct Statistics {
     pub failed: u64,
     /// Number of operations whose outcome stayed unknown.
     pub unknown: u64,
-    /// Number of runs that ended without a majority, because machines were lost during a change of members.
+    /// Number of runs that ended without a majority, which a disaster or a quarantine has cost them.
     pub quorums_lost: u64,
 }
 
@@ -113,21 +113,6 @@ pub fn run(scenario: &Scenario, options: Options) -> Outcome {
     set_mutant(None);
     set_buggify(None);
     outcome(&world)
-}
-
-/// Runs a story with a planted bug. Returns the message of its panic, and its marks.
-pub(super) fn guarded(
-    mutant: Option<&'static str>,
-    story: impl FnOnce(),
-) -> (Option<String>, BTreeMap<&'static str, u64>) {
-    silence_panics();
-    set_mutant(mutant);
-    drop(take_marks());
-    IS_SIMULATING.set(true);
-    let ended = panic::catch_unwind(AssertUnwindSafe(story));
-    IS_SIMULATING.set(false);
-    set_mutant(None);
-    (ended.is_err().then(|| LAST_PANIC.take()), take_marks())
 }
 
 /// Returns whether the general checker can check this history. Its search is exponential in the number of

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::disasters::Disaster;
 use super::operators::Operation;
 use super::plan::Plan;
 use super::strikes::Strike;
@@ -268,6 +269,8 @@ pub enum Action {
     DamageCold { node: usize },
     /// The node's disk is replaced by an empty one.
     Wipe { node: usize, down_us: u64 },
+    /// An action on whole data directories.
+    Disaster(Disaster),
 }
 
 impl Action {
@@ -301,6 +304,7 @@ impl Action {
             | Action::Wipe { node, .. } => Some(node),
             Action::Hang { node, .. } => node.as_mut(),
             Action::Strike(_)
+            | Action::Disaster(_)
             | Action::PowerFailure { .. }
             | Action::Leader { .. }
             | Action::Cut { .. }
@@ -356,17 +360,10 @@ pub enum ScheduleError {
 }
 
 impl Scenario {
-    /// Returns whether an operator makes a new cluster from one machine.
+    /// Returns whether an operator replaces the cluster by a new one.
     pub(crate) fn has_recovery(&self) -> bool {
-        self.steps.iter().any(|step| {
-            matches!(
-                step.action,
-                Action::Operate {
-                    operation: Operation::Recover { .. },
-                    ..
-                }
-            )
-        })
+        let replaces = |step: &Step| matches!(step.action, Action::Disaster(Disaster::Replace(_)));
+        self.steps.iter().any(replaces)
     }
 
     /// Reads a saved schedule.

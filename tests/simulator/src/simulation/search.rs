@@ -11,7 +11,6 @@ use std::time::Duration;
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 use super::speed::thread_cpu_seconds;
-use super::stories::run_story_of;
 
 /// Time after which a warning names work that still runs. That is no failure, because CI searches at idle priority.
 const LONG_RUN: Duration = Duration::from_secs(300);
@@ -35,7 +34,7 @@ pub struct Found {
 #[must_use]
 pub fn search(seeds: Range<u64>, jobs: usize, most_failures: usize, mutant: Option<&'static str>) -> Found {
     let is_enough = |found: &Found| found.failures.len() >= most_failures;
-    search_until(seeds, jobs, &is_enough, &|seed| run_worlds(seed, mutant))
+    search_until(seeds, jobs, &is_enough, &|seed| run_seed(seed, mutant))
 }
 
 /// Calls `run` for all seeds on `jobs` threads, until `is_enough` accepts the result so far.
@@ -91,20 +90,10 @@ pub fn in_parallel<T>(
     });
 }
 
-/// Runs the schedule of a seed, and for some seeds a story.
+/// Runs the scenario of a seed.
 #[must_use]
-pub fn run_worlds(seed: u64, mutant: Option<&'static str>) -> Outcome {
-    let mut outcome = run(&Scenario::from_seed(seed), Options::with(mutant));
-    // A story costs as much as two short runs.
-    if !seed.is_multiple_of(16) {
-        return outcome;
-    }
-    let story = run_story_of(seed, Options::with(mutant));
-    outcome.violations.extend(story.violations);
-    for (mark, count) in story.marks {
-        *outcome.marks.entry(mark).or_default() += count;
-    }
-    outcome
+pub fn run_seed(seed: u64, mutant: Option<&'static str>) -> Outcome {
+    run(&Scenario::from_seed(seed), Options::with(mutant))
 }
 
 impl Found {

@@ -5,6 +5,7 @@ use fastrand::Rng;
 use raftkv_protocol::ClusterVersion;
 
 use super::damage::draw_damage;
+use super::disasters::draw_disasters;
 use super::fault::FaultKind;
 use super::floods;
 use super::jobs;
@@ -391,12 +392,11 @@ fn draw_timeouts(plan: &mut Plan, rng: &mut Rng, style: &Style) {
 fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let mut steps = draw_operations(plan);
     steps.extend(operators::draw_operations(plan));
-    let recovery = operators::draw_recovery(plan, profile);
+    steps.extend(draw_disasters(plan, profile));
     // A node with a damaged state cannot cut its log at a start.
     let damage = Some(draw_damage(plan, profile)).filter(|damage| !damage.is_empty());
     let damage = damage.unwrap_or_else(|| draw_cold_damage(plan, profile));
-    steps.extend(damage.into_iter().filter(|_| recovery.is_empty()));
-    steps.extend(recovery);
+    steps.extend(damage);
     steps.extend(tenants::draw_calls(plan));
     jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));
@@ -433,7 +433,9 @@ fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
 fn draw_operations(plan: &Plan) -> Vec<Step> {
     let load = &plan.workload;
     let rng = &mut stream(plan.seed, Stream::Clients, 0);
-    let mean_us = 1_000_000 / load.operations_per_second.max(1);
+    let Some(mean_us) = 1_000_000_u64.checked_div(load.operations_per_second) else {
+        return Vec::new();
+    };
     let mut steps = Vec::new();
     let mut at_us = exponential(rng, mean_us);
     let mut burst_ends = at_us;

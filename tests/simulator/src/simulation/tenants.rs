@@ -162,11 +162,11 @@ pub(super) fn draw_tenants(plan: &mut Plan, profile: &Profile) {
 pub(super) fn draw_calls(plan: &Plan) -> Vec<Step> {
     let tenants = &plan.tenants;
     let mut steps = Vec::new();
-    if tenants.tenants == 0 {
+    if tenants.tenants == 0 || tenants.calls_per_second == 0 {
         return steps;
     }
     let rng = &mut stream(plan.seed, Stream::Tenants, 0);
-    let mean_us = 1_000_000 / tenants.calls_per_second.max(1);
+    let mean_us = 1_000_000 / tenants.calls_per_second;
     let mut at_us = exponential(rng, mean_us);
     while at_us < plan.length_us {
         let action = Action::Call {

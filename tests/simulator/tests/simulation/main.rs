@@ -7,7 +7,7 @@ mod rejoins;
 use std::path::{Path, PathBuf};
 
 use raftkv_simulator::simulation::sweep::{self, Sample};
-use raftkv_simulator::simulation::{Options, Scenario, run, run_story_of, search, shrink};
+use raftkv_simulator::simulation::{Options, Scenario, run, search, shrink};
 
 #[test]
 fn no_seed_breaks_an_invariant() {
@@ -27,8 +27,6 @@ fn the_same_seed_gives_the_same_trace() {
         let second = run(&scenario, Options::default());
         assert_eq!(first, second, "I22: seed {seed}");
     }
-    let small = || run_story_of(4, Options::default());
-    assert_eq!(small(), small());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::mpsc::channel;
 
 use raftkv_simulator::simulation::reproducers::{self, LEAST_RATE, Reproducer, Row};
 use raftkv_simulator::simulation::speed::thread_cpu_seconds;
-use raftkv_simulator::simulation::{in_parallel, mutants, run_worlds};
+use raftkv_simulator::simulation::{in_parallel, mutants, run_seed};
 
 use crate::Arguments;
 
@@ -80,7 +80,7 @@ pub(crate) fn hunt(arguments: &Arguments) -> Result<bool, String> {
         let hunt = mutants::hunt(name, arguments.first_seed, most_seconds);
         let is_fault = hunt
             .find
-            .is_some_and(|(seed, _)| run_worlds(seed, None).broken().is_some());
+            .is_some_and(|(seed, _)| run_seed(seed, None).broken().is_some());
         let result = match hunt.find {
             Some((seed, _)) if is_fault => {
                 format!("FAILED without the bug too: cargo sim --seed {seed} --trace")

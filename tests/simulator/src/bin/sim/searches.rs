@@ -5,8 +5,7 @@ use std::ops::Range;
 
 use raftkv_simulator::simulation::sweep::{self, Sample};
 use raftkv_simulator::simulation::{
-    Found, Options, Outcome, Profile, Scenario, marks, run, run_story_of, run_worlds, search_until, shrink,
-    speed,
+    Found, Options, Outcome, Scenario, marks, run, run_seed, search_until, shrink, speed,
 };
 
 use crate::Arguments;
@@ -33,14 +32,8 @@ fn has_held(outcome: &Outcome) -> bool {
 }
 
 pub(crate) fn replay_seed(seed: u64, arguments: &Arguments) -> Result<bool, String> {
-    let Some(profile) = arguments.profile()? else {
-        return Ok(replay(&Scenario::from_seed(seed), arguments)
-            && has_held(&run_story_of(seed, options(arguments))));
-    };
-    Ok(match profile.scenario(seed)? {
-        Some(scenario) => replay(&scenario, arguments),
-        None => has_held(&profile.run(seed, options(arguments))),
-    })
+    let profile = arguments.profile()?.unwrap_or_default();
+    Ok(replay(&profile.scenario(seed)?, arguments))
 }
 
 pub(crate) fn replay(scenario: &Scenario, arguments: &Arguments) -> bool {
@@ -72,13 +65,11 @@ pub(crate) fn search_seeds(seeds: Range<u64>, arguments: &Arguments) -> Result<b
     let (profile, is_over) = (arguments.profile()?, arguments.timer());
     let run = |seed| match &profile {
         Some(profile) => profile.run(seed, Options::with(arguments.mutant)),
-        None => run_worlds(seed, arguments.mutant),
+        None => run_seed(seed, arguments.mutant),
     };
     let found = search(seeds, arguments, &|_| is_over(), &run);
-    if let Some((seed, _)) = found.failures.first()
-        && let Some(scenario) = profile.unwrap_or_else(Profile::default).scenario(*seed)?
-    {
-        save_shrunk(&scenario, arguments);
+    if let Some((seed, _)) = found.failures.first() {
+        save_shrunk(&profile.unwrap_or_default().scenario(*seed)?, arguments);
     }
     Ok(found.failures.is_empty())
 }
@@ -87,9 +78,7 @@ pub(crate) fn check_marks(arguments: &Arguments) -> bool {
     let is_over = arguments.timer();
     let is_enough =
         |found: &Found| is_over() || found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty();
-    let found = search(0..MOST_SEEDS, arguments, &is_enough, &|seed| {
-        run_worlds(seed, None)
-    });
+    let found = search(0..MOST_SEEDS, arguments, &is_enough, &|seed| run_seed(seed, None));
     for (mark, runs) in &found.marks {
         println!("{runs:>7} runs  {mark}");
     }

@@ -5,7 +5,7 @@ use raftkv_raft::{
     Configuration, Entry, EntryId, HardState, Index, Install, Raft, RoleName, Write, WriteNumber,
 };
 
-use super::recovered::cluster_of;
+use super::clusters::cluster_of;
 use super::view::{Mirrored, PendingWrite, chain_of};
 use super::{Observer, Undecided};
 
@@ -472,9 +472,11 @@ impl Observer {
                 || self
                     .by_identity
                     .get(&known.peer.0)
+                    // The observer of its own history has seen the messages of an older copy.
+                    .filter(|&&peer| self.current.contains(&peer) || !self.views[peer].is_rolled_back)
                     .is_none_or(|&peer| acknowledged(peer).is_some_and(|highest| highest >= (term, matched)));
             let peer = self.by_identity.get(&known.peer.0).map(|&peer| &self.views[peer]);
-            let holds = peer.is_none_or(|peer| {
+            let holds = peer.filter(|peer| !peer.is_rolled_back).is_none_or(|peer| {
                 let durable_term = peer.durable_hard_state.map_or(0, |state| state.term.0);
                 durable_term > term || peer.durable_chain_at(matched) == self.views[view].chain_at(matched)
             });
@@ -568,7 +570,7 @@ impl Observer {
         }
         self.apply_to_model(&content, since);
         if self.decided_entries.is_empty() {
-            self.cluster = cluster_of(&content);
+            self.cluster = cluster_of(&content.payload);
         }
         self.decided_entries.push(Undecided {
             entry: content,

@@ -31,6 +31,17 @@ impl Observer {
             .map(|(_, configuration)| configuration)
     }
 
+    /// Returns whether the cluster has never had a second member.
+    pub(crate) fn is_lone_founder(&self) -> bool {
+        let mut decided = self.decided_configurations.iter();
+        decided.all(|(_, configuration)| configuration.members().len() == 1)
+    }
+
+    /// Returns whether it has never stored a key either.
+    pub(crate) fn is_unused_founder(&self) -> bool {
+        self.is_lone_founder() && self.model.revision() == 1
+    }
+
     /// Returns the slot of the machine that drew an identity.
     pub(crate) fn slot_of(&self, identity: NodeId) -> Option<usize> {
         let view = *self.by_identity.get(&identity.0)?;

@@ -8,15 +8,10 @@ impl Observer {
     /// Checks a consensus message. Everything it states must follow from the data that a power failure would
     /// leave.
     pub(crate) fn sends(&mut self, slot: usize, message: &RaftMessage) {
-        let belongs = self.cluster == Some(message.cluster.0);
         if !self.is_watched(slot) {
-            if belongs && self.by_identity.contains_key(&message.from.0) {
-                let what = format!("a node left out of a recovery sends in the new cluster: {message:?}");
-                self.violate("I27", Some(slot), what);
-            }
             return;
         }
-        if !belongs {
+        if self.cluster != Some(message.cluster.0) {
             let what = format!("sends in a different cluster: {message:?}");
             self.violate("I27", Some(slot), what);
         }

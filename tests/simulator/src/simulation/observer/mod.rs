@@ -10,6 +10,7 @@
 //!
 //! # Files
 //! ```text
+//! clusters.rs   one observer for each cluster
 //! view.rs       the observer's copy of one node
 //! elections.rs  terms, votes, leaders
 //! logs.rs       logs and commitment
@@ -32,11 +33,12 @@
 //! watches.rs    watch events
 //! sights.rs     what clients may see, and the state after a restart
 //! states.rs     state in memory and on disk
-//! recovered.rs  recovery after the loss of a majority
+//! recovered.rs  logs that continue another one
 //! ```
 
 mod answers;
 mod archive;
+mod clusters;
 mod conduct;
 mod confirmations;
 mod durability;
@@ -69,6 +71,7 @@ use raftkv_raft::Index;
 
 pub(crate) use answers::Invocation;
 pub(crate) use archive::Archive;
+pub(crate) use clusters::{CopiedView, Inheritance, Observers};
 pub(crate) use conduct::{Conduct, Verdict};
 pub(crate) use durability::Needed;
 pub(crate) use history::HistoryListing;
@@ -117,7 +120,7 @@ struct Undecided {
     since: Micros,
 }
 
-/// Observer of one run.
+/// Observer of one cluster.
 pub(crate) struct Observer {
     now: Micros,
     /// Views of all node identities, past and present. The view of a wiped node stays.
@@ -139,6 +142,12 @@ pub(crate) struct Observer {
     decided: Vec<u64>,
     /// Cluster that the log belongs to.
     cluster: Option<u64>,
+    /// Cluster that an operator has declared dead when this one was made.
+    supersedes: Option<u64>,
+    /// Whether the log is a second history of its cluster, which an older copy has begun.
+    is_fork: bool,
+    /// The recoveries and restores that the log has passed through.
+    leaps: Vec<recovered::Leap>,
     /// Content of the committed entries.
     decided_entries: Vec<Undecided>,
     /// Terms of the committed entries, and the configurations among them.
@@ -200,7 +209,7 @@ impl Observer {
         Observer {
             now: 0,
             views: Vec::new(),
-            current: vec![usize::MAX; nodes],
+            current: vec![clusters::UNWATCHED; nodes],
             accused: BTreeSet::new(),
             by_identity: HashMap::new(),
             leaders: HashMap::new(),
@@ -209,6 +218,9 @@ impl Observer {
             undecided: HashMap::new(),
             decided: Vec::new(),
             cluster: None,
+            supersedes: None,
+            is_fork: false,
+            leaps: Vec::new(),
             decided_entries: Vec::new(),
             decided_terms: Vec::new(),
             decided_configurations: Vec::new(),
@@ -273,9 +285,9 @@ impl Observer {
         self.decided.len() as u64
     }
 
-    /// Returns the end of the committed log, if the node in this slot belongs to it.
+    /// Returns the end of the committed log, if the node in this slot has a log. Otherwise it may still enter another cluster.
     pub(crate) fn committed_for(&self, slot: usize) -> Option<Floor> {
-        self.is_watched(slot).then(|| Floor {
+        self.is_formed(slot).then(|| Floor {
             index: self.decided.len() as u64,
             revision: self.model.revision(),
         })
@@ -310,19 +322,6 @@ impl Observer {
 
     fn violate_at(&mut self, invariant: &'static str, view: usize, what: String) {
         self.violate(invariant, Some(self.views[view].slot), what);
-    }
-
-    /// Assigns an identity to a slot: at the start, and again after its disk was wiped.
-    pub(crate) fn identity_drawn(&mut self, slot: usize, identity: u64) {
-        let view = match self.by_identity.get(&identity) {
-            Some(&known) => known,
-            None => {
-                self.views.push(NodeView::new(slot, identity));
-                self.by_identity.insert(identity, self.views.len() - 1);
-                self.views.len() - 1
-            }
-        };
-        self.current[slot] = view;
     }
 
     /// Records that the node in this slot was notified that it is the diverged replica. The report it then

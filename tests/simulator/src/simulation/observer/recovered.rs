@@ -1,27 +1,26 @@
-//! Checks of a recovery (I27). A majority is lost permanently, and the durable content of one directory is
-//! all that remains.
+//! Logs that continue the log of another observer: after a recovery or a restore (I27), and in an older copy of a directory
+//! that elects itself.
 //!
-//! **Allowed losses** are the entries that this directory did not hold, acknowledged or not. All its entries
+//! **Allowed losses** are the entries that the directory or the backup did not hold, acknowledged or not. All its entries
 //! survive, in their order, and no others. A new cluster with one member, under a new id and a new identity,
 //! commits everything that follows. No revision is used twice, and no lease or session gets the id of a lost
-//! one. From then on every other invariant holds again. The observer therefore truncates the one log to the
-//! content of the directory, and the model replays it.
+//! one. From then on every other invariant holds again. The new observer therefore begins with these entries, and its model
+//! replays them.
 //!
 //! A write that was reported as failed may still have an effect: the directory may hold an entry that the
 //! majority had replaced, and no node is left that knows.
 
 use std::collections::HashMap;
 
-use raftkv_core::membership::Membership;
-use raftkv_core::membership::cluster_version_in;
-use raftkv_model::{Model, Moment};
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{Configuration, Entry, EntryId};
+use raftkv_raft::{Configuration, Entry, EntryId, EntryKind};
 
-use super::view::{Mirrored, chain_of};
+use super::clusters::cluster_of;
+use super::view::{Mirrored, NodeView, chain_of};
 use super::{Observer, ProposalId, Undecided};
+use raftkv_model::Moment;
 
-/// Data that a recovery reports.
+/// Data that a recovery or a restore reports.
 pub(crate) struct Recovery<'a> {
     /// New identity of the directory.
     pub(crate) identity: u64,
@@ -33,76 +32,185 @@ pub(crate) struct Recovery<'a> {
     pub(crate) names_from: u64,
     /// Revision after which the events in the directory began before the recovery.
     pub(crate) history_from: u64,
+    /// Whether the operator has declared the old cluster dead.
+    pub(crate) supersedes: bool,
     /// Entry 1 of the new cluster.
     pub(crate) bootstrap: &'a Entry,
     /// First entry of the new cluster after the old log.
     pub(crate) configuration: &'a Entry,
 }
 
+/// The gap of revisions and ids after the entry with this index.
+#[derive(Clone, Copy)]
+pub(super) struct Leap {
+    index: u64,
+    revision: u64,
+    names_from: u64,
+}
+
 impl Observer {
-    /// Returns whether the machine in this slot is observed. A machine left out of a recovery is no longer
-    /// part of the cluster, and is not observed.
+    /// Returns whether the machine in this slot belongs to this observer.
     pub(super) fn is_watched(&self, slot: usize) -> bool {
         self.current[slot] < self.views.len()
     }
 
-    /// Returns the least number of log entries that the directory of this identity holds.
-    pub(crate) fn durable_entries(&self, identity: u64) -> usize {
-        let view = self.by_identity.get(&identity);
-        view.map_or(0, |&view| self.views[view].durable.len())
+    /// Returns the least number of log entries that the directory of this machine holds.
+    pub(crate) fn durable_entries(&self, slot: usize) -> usize {
+        self.views
+            .get(self.current[slot])
+            .map_or(0, |view| view.durable.len())
     }
 
-    /// Records the recovery of the directory in this slot, given the content of its disk.
-    pub(crate) fn recovered(&mut self, slot: usize, recovery: &Recovery<'_>) {
-        let log = self.views[self.current[slot]].log.clone();
-        self.check_recovery(slot, &log, recovery);
-        if !self.violations.is_empty() {
-            return;
+    /// Returns an observer for the same run that has seen no cluster.
+    pub(super) fn empty_like(&self) -> Observer {
+        let mut observer = Observer::new(self.current.len(), self.limits, self.timekeeping.clone());
+        (observer.now, observer.rosters) = (self.now, self.rosters.with_the_same_processes());
+        observer.reporting_only(self.only_invariant.clone())
+    }
+
+    /// Returns an observer for which these entries are committed.
+    fn continuing(&self, log: &[Mirrored], entries: Vec<Undecided>, leaps: Vec<Leap>) -> Observer {
+        let mut next = self.empty_like();
+        for (Undecided { entry, since }, index) in entries.iter().zip(1..) {
+            next.model.apply(entry, self.moment_of(entry, *since));
+            if let Some(leap) = leaps.iter().find(|leap| leap.index == index) {
+                next.model.leap(leap.revision, leap.names_from);
+            }
         }
-        let Some(mut entries) = self.entries_of(&log) else {
-            let what = "the directory held an entry that no node wrote".to_owned();
-            return self.violate("I27", Some(slot), what);
-        };
-        let common = log.iter().zip(&self.decided);
-        let common = common
+        drop(next.model.take_ended());
+        (next.decided_entries, next.leaps) = (entries, leaps);
+        next.decided = log.iter().map(|entry| entry.chain).collect();
+        next.decided_terms = log.iter().map(|entry| entry.term).collect();
+        next.decided_in = next.decided_terms.clone();
+        let places = log.iter().zip(1..);
+        next.chains = HashMap::from_iter(places.map(|(entry, index)| ((index, entry.term), entry.chain)));
+        next.past_given_up = self.past_given_up;
+        next.copies = self.copies.clone();
+        next.copies.values_mut().for_each(|copies| copies.failed = 0);
+        next
+    }
+
+    /// Returns the number of entries at the start of a log that are committed.
+    fn common_with(&self, log: &[Mirrored]) -> usize {
+        let pairs = log.iter().zip(&self.decided);
+        pairs
             .take_while(|(held, decided)| held.chain == **decided)
-            .count() as u64;
-        if common < self.decided.len() as u64 {
+            .count()
+    }
+
+    /// Returns the observer of an older copy that is a quorum by itself. That is its only view.
+    pub(super) fn forked(&self, copy: &NodeView) -> Observer {
+        let common = self.common_with(&copy.durable);
+        let mut entries = self.entries_of(&copy.log).expect("the observer has seen them");
+        let undecided = entries.split_off(common);
+        let mut fork = self.continuing(&copy.log[..common], entries, self.leaps.clone());
+        for (held, entry) in copy.log[common..].iter().zip(undecided) {
+            fork.chains
+                .insert((entry.entry.id.index.get(), held.term), held.chain);
+            fork.undecided.insert(held.chain, entry);
+        }
+        let configurations = self.decided_configurations.iter();
+        let configurations = configurations.filter(|(index, _)| *index <= common as u64);
+        fork.decided_configurations = configurations.cloned().collect();
+        fork.rosters = self.rosters.as_of(common as u64);
+        (fork.cluster, fork.is_fork) = (self.cluster, true);
+        fork.by_identity.insert(copy.identity, 0);
+        fork.views.push(copy.clone());
+        fork
+    }
+
+    /// Returns whether this is the observer of an older copy.
+    pub(crate) fn is_fork(&self) -> bool {
+        self.is_fork
+    }
+
+    /// Returns whether the node knows that an entry is committed whose leader this observer has seen elected.
+    pub(crate) fn has_committed_here(&self, slot: usize) -> bool {
+        let view = &self.views[self.current[slot]];
+        let last = super::view::at(&view.log, view.commit.max(view.stored_commit));
+        last.is_some_and(|last| self.leaders.contains_key(&last.term))
+    }
+
+    /// Returns the log time between the first and the last command that the leaders of this observer have committed.
+    pub(crate) fn own_history_us(&self) -> u64 {
+        let entries = self.decided_entries.iter().map(|decided| &decided.entry);
+        let own = entries
+            .filter(|entry| entry.kind == EntryKind::Command && self.leaders.contains_key(&entry.id.term.0));
+        let mut times = own.map(|entry| entry.stamp.log_time_us);
+        times
+            .next()
+            .zip(times.next_back())
+            .map_or(0, |(first, last)| last - first)
+    }
+
+    /// Checks a new cluster that continues this log, and returns its observer. The first view is that of its node.
+    pub(super) fn successor(
+        &mut self,
+        slot: usize,
+        log: &[Mirrored],
+        recovery: &Recovery<'_>,
+    ) -> Option<Observer> {
+        self.check_recovery(slot, log, recovery);
+        let entries = self.entries_of(log);
+        if entries.is_none() {
+            let what = "the directory held an entry that no node wrote".to_owned();
+            self.violate("I27", Some(slot), what);
+        }
+        let mut entries = entries.filter(|_| self.violations.is_empty())?;
+        let common = self.common_with(log);
+        if common < self.decided.len() {
             mark("operators: a cluster was recovered that had lost what was decided");
         }
-        if common < log.len() as u64 {
+        if common < log.len() {
             mark("operators: a cluster was recovered whose log held what nobody had decided");
         }
-        self.state_hashes.retain(|index, _| *index <= common);
-        let agreed = self.model.oldest_kept();
-        self.model = Model::new(cluster_version_in);
-        for Undecided { entry, since } in &entries {
-            let moment = self.moment_of(entry, *since);
-            self.model.apply(entry, moment);
-        }
-        // A node may apply a committed trim before its own log holds it durably (R29). A recovery then loses the
-        // entry, and the files stay deleted. A trim deletes only files that end before its revision.
-        let trimmed = recovery.history_from.min(agreed.saturating_sub(1));
-        if trimmed >= self.model.oldest_kept() {
-            self.past_given_up = self.past_given_up.max(trimmed);
-        }
-        drop(self.model.take_ended());
-        self.model.leap(recovery.revision, recovery.names_from);
-        self.forget_the_lost();
-        self.begin_log(log, recovery);
-        entries[0].entry = recovery.bootstrap.clone();
+        let (bootstrap, configuration) = (recovery.bootstrap, recovery.configuration);
+        let mirrored = |before, entry: &Entry| Mirrored {
+            term: entry.id.term.0,
+            chain: chain_of(before, entry),
+        };
+        let mut log = log.to_vec();
+        log[0] = mirrored(0, bootstrap);
+        log.push(mirrored(log[log.len() - 1].chain, configuration));
         entries.push(Undecided {
-            entry: recovery.configuration.clone(),
+            entry: configuration.clone(),
             since: self.now,
         });
-        self.decided_entries = entries;
-        self.cluster = cluster_of(recovery.bootstrap);
-        self.rosters.begin_with(recovery.configuration);
-        let moment = self.moment_of(recovery.configuration, self.now);
-        self.model.apply(recovery.configuration, moment);
-        self.shown_index = self.decided.len() as u64;
-        self.shown_revision = self.model.revision();
-        self.watch_only(slot, recovery);
+        let mut leaps = self.leaps.clone();
+        leaps.push(Leap {
+            index: recovery.base.index.get(),
+            revision: recovery.revision,
+            names_from: recovery.names_from,
+        });
+        let mut next = self.continuing(&log, entries, leaps);
+        // A node may apply a committed trim before its own log holds it durably (R29). A recovery then loses the
+        // entry, and the files stay deleted. A trim deletes only files that end before its revision.
+        let trimmed = recovery
+            .history_from
+            .min(self.model.oldest_kept().saturating_sub(1));
+        if trimmed >= next.model.oldest_kept() {
+            next.past_given_up = next.past_given_up.max(trimmed);
+        }
+        let hashes = self
+            .state_hashes
+            .iter()
+            .filter(|(index, _)| **index <= common as u64);
+        next.state_hashes = hashes.map(|(index, hash)| (*index, *hash)).collect();
+        next.cluster = cluster_of(&bootstrap.payload);
+        next.supersedes = self.cluster.filter(|_| recovery.supersedes);
+        next.rosters.begin_with(configuration);
+        next.decided_configurations =
+            vec![(configuration.id.index.get(), configuration.configuration.clone()?)];
+        (next.shown_index, next.shown_revision) = (log.len() as u64, next.model.revision());
+        next.by_identity.insert(recovery.identity, 0);
+        next.views.push(NodeView {
+            durable: log.clone(),
+            log,
+            configurations: next.decided_configurations.clone(),
+            installed_up_to: recovery.base.index.get(),
+            ..NodeView::new(slot, recovery.identity)
+        });
+        Some(next)
     }
 
     fn check_recovery(&mut self, slot: usize, log: &[Mirrored], recovery: &Recovery<'_>) {
@@ -123,7 +231,7 @@ impl Observer {
                 format!("continues with revision and id {first:?}, the old cluster could reach {old:?}");
             self.violate("I27", Some(slot), what);
         }
-        let cluster = cluster_of(recovery.bootstrap);
+        let cluster = cluster_of(&recovery.bootstrap.payload);
         if cluster == self.cluster || self.by_identity.contains_key(&recovery.identity) {
             let what = format!(
                 "the recovered node {:016x} of cluster {cluster:?} was one of the old cluster",
@@ -152,62 +260,6 @@ impl Observer {
         log.iter().map(entry).collect()
     }
 
-    /// Discards all facts about the lost nodes and the answers that depended on them.
-    fn forget_the_lost(&mut self) {
-        self.leaders.clear();
-        self.chains.clear();
-        self.undecided.clear();
-        self.matches.clear();
-        self.acknowledged.clear();
-        self.refused.clear();
-        self.failed_attempts.clear();
-        self.proposals.clear();
-        self.trim = None;
-        self.renewals = super::renewals::Renewals::default();
-        for copies in self.copies.values_mut() {
-            copies.failed = 0;
-        }
-    }
-
-    /// Builds the one log from now on: the new bootstrap entry, the content of the directory, and the new
-    /// configuration.
-    fn begin_log(&mut self, mut log: Vec<Mirrored>, recovery: &Recovery<'_>) {
-        log[0] = Mirrored {
-            term: recovery.bootstrap.id.term.0,
-            chain: chain_of(0, recovery.bootstrap),
-        };
-        let last = log.last().map_or(0, |last| last.chain);
-        log.push(Mirrored {
-            term: recovery.configuration.id.term.0,
-            chain: chain_of(last, recovery.configuration),
-        });
-        self.decided = log.iter().map(|entry| entry.chain).collect();
-        self.decided_terms = log.iter().map(|entry| entry.term).collect();
-        self.decided_in = self.decided_terms.clone();
-        let places = log.iter().zip(1..);
-        self.chains = places
-            .map(|(entry, index)| ((index, entry.term), entry.chain))
-            .collect();
-        self.decided_configurations = recovery
-            .configuration
-            .configuration
-            .iter()
-            .map(|configuration| (recovery.configuration.id.index.get(), configuration.clone()))
-            .collect();
-    }
-
-    /// Stops observing every node except the recovered one.
-    fn watch_only(&mut self, slot: usize, recovery: &Recovery<'_>) {
-        self.current.fill(usize::MAX);
-        self.identity_drawn(slot, recovery.identity);
-        let log = self.decided_log(self.decided.len() as u64);
-        let view = &mut self.views[self.current[slot]];
-        view.durable.clone_from(&log);
-        view.log = log;
-        view.configurations.clone_from(&self.decided_configurations);
-        view.installed_up_to = recovery.base.index.get();
-    }
-
     pub(super) fn moment_of(&self, entry: &Entry, seen_us: u64) -> Moment {
         let id = ProposalId::of(&entry.payload, &entry.stamp);
         Moment {
@@ -216,10 +268,4 @@ impl Observer {
             asked_us: self.copies.get(&id).map(|copies| copies.first_us),
         }
     }
-}
-
-/// Returns the cluster that a bootstrap entry creates.
-pub(super) fn cluster_of(bootstrap: &Entry) -> Option<u64> {
-    let membership = Membership::decode(&bootstrap.payload).ok()?;
-    Some(membership.cluster.0)
 }

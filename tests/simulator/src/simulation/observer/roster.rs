@@ -152,6 +152,27 @@ fn shows(list: &MemberList, change: &RosterChange) -> bool {
 }
 
 impl Rosters {
+    /// Returns the rosters of another cluster on the same machines.
+    pub(super) fn with_the_same_processes(&self) -> Rosters {
+        Rosters {
+            advertised: self.advertised.clone(),
+            ..Rosters::default()
+        }
+    }
+
+    /// Likewise for a copy of this cluster that ends with this entry.
+    pub(super) fn as_of(&self, index: u64) -> Rosters {
+        Rosters {
+            lists: self
+                .lists
+                .iter()
+                .filter(|(at, _)| *at <= index)
+                .cloned()
+                .collect(),
+            ..self.with_the_same_processes()
+        }
+    }
+
     /// Adds a configuration without a check: the first one, or that of a recovered cluster.
     pub(super) fn begin_with(&mut self, entry: &Entry) {
         self.lists = vec![(entry.id.index.get(), listed(entry).1)];

@@ -32,7 +32,7 @@ impl PendingWrite {
 }
 
 /// One node identity: its content, the durable part of it, and the last observed numbers.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct NodeView {
     pub(crate) slot: usize,
     pub(crate) identity: u64,
@@ -63,6 +63,8 @@ pub(crate) struct NodeView {
     pub(crate) users_floor: u64,
     /// Entry whose users the node holds. Unlike `applied`, it also follows a damaged store.
     pub(crate) users_applied: u64,
+    /// Whether it was restarted from an older copy, and so may lack what it has acknowledged.
+    pub(crate) is_rolled_back: bool,
 }
 
 impl NodeView {
@@ -86,6 +88,7 @@ impl NodeView {
             stored_commit: 0,
             users_floor: 0,
             users_applied: 0,
+            is_rolled_back: false,
         }
     }
 

@@ -98,15 +98,23 @@ impl Backups {
 }
 
 impl World {
+    /// Begins a backup now, unless one is under way.
+    pub(super) fn take_backup(&mut self) -> Option<()> {
+        let leader = self.leader().filter(|_| self.backups.under_way.is_none())?;
+        self.ask_for_piece(leader, self.observer.floor(), Vec::new(), BackupRequest::Begin);
+        Some(())
+    }
+
     /// Starts the backups, if this run has any.
     pub(super) fn begin_backups(&mut self) {
         self.backups.under_way = None;
-        if self.backups.pause_us > 0 {
-            self.arrange_backup();
-        }
+        self.arrange_backup();
     }
 
     fn arrange_backup(&mut self) {
+        if self.backups.pause_us == 0 {
+            return;
+        }
         let pause_us = exponential(&mut self.backups.rng, self.backups.pause_us);
         let begins = Happening::Backup(BackupStep::Begins);
         self.queue.push(self.now + 1_000 + pause_us, begins);
@@ -115,7 +123,7 @@ impl World {
     pub(super) fn backup_step(&mut self, step: BackupStep) {
         match step {
             BackupStep::Begins => {
-                let from = self.backups.rng.usize(..self.machines.len());
+                let from = self.backups.rng.usize(..self.scenario.plan.nodes);
                 let floor = self.observer.floor();
                 self.ask_for_piece(from, floor, Vec::new(), BackupRequest::Begin);
             }
@@ -227,6 +235,10 @@ impl World {
         };
         self.observer
             .backed_up(from, &restored, floor, &mut self.backups.rng);
+        let log = self
+            .observer
+            .log_up_to(restored.flush_metadata.applied.index.get());
+        self.disasters.backup = Some((file.to_vec(), log));
         let successor = Successor {
             cluster: ClusterId(self.backups.rng.u64(1..)),
             identity: NodeId(self.backups.rng.u64(1..)),
@@ -243,7 +255,10 @@ impl World {
 }
 
 /// Restores a backup in the way of `server restore`.
-fn restore(file: &[u8], disk: &SimulatedDisk) -> Result<Box<Received<TwinBase, SimulatedDisk>>, BackupError> {
+pub(super) fn restore(
+    file: &[u8],
+    disk: &SimulatedDisk,
+) -> Result<Box<Received<TwinBase, SimulatedDisk>>, BackupError> {
     let file = BackupFile::open(file)?;
     let receiver = Receiver::begin(TwinBase::new(), disk.clone(), StoreNumber::FIRST, file.last())?;
     let received = file.read_into(receiver)?;

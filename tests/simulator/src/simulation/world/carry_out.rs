@@ -1,8 +1,8 @@
 //! Execution of one batch of effects after each poll, in order. The process may be killed between any two
 //! effects.
 
-use raftkv_core::data_directory::fence;
 use raftkv_core::internal::{Output, Restart};
+use raftkv_core::membership::Membership;
 use raftkv_core::replica::{LogEvent, Token};
 use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, PeerMessage, Response};
@@ -30,16 +30,21 @@ impl World {
         };
         process.is_poll_arranged = false;
         let mut outputs = std::mem::take(&mut self.outputs_buffer);
-        let committed = self.observer.committed_for(id.slot);
+        let committed = self.observer.of(id.slot).committed_for(id.slot);
         let verdict = process
             .conduct
             .poll(&mut process.node, local, &mut outputs, committed);
         self.observer.judge(id.slot, verdict);
         process.note_batch(&outputs);
+        if !self.check_standing(id, &outputs) {
+            return;
+        }
+        let process = self.machines[id.slot].process_of(id.life).expect("it was polled");
         // All decisions are checked before any of them is visible, so a crash in between changes nothing.
-        self.observer.polled(id.slot, &process.node, &outputs);
+        self.observer.at(id.slot).polled(id.slot, &process.node, &outputs);
         let is_ready = || process.node.status(local).ready;
         self.observer
+            .at(id.slot)
             .check_readiness(id.slot, process.node.identity(), is_ready);
         process.overdue_polls = match process.node.next_deadline() <= local {
             true => process.overdue_polls + 1,
@@ -138,17 +143,9 @@ impl World {
             Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
             // Handshakes are not simulated, and a probe changes only the text of the status.
             Output::Probe { .. } | Output::LogWarning(_) => {}
-            Output::RecordFence(verdict) if self.script.is_some() => {
-                self.survives(id, fence::store(&self.machines[id.slot].disk, &verdict));
-            }
+            Output::RecordFence(fence) => self.record_fence(id, &fence),
             // The reported free space does not depend on the files.
             Output::ReleaseAside { .. } => {}
-            // A recovery has left these machines behind, and the world does not start them again as they are.
-            Output::RecordFence(_) if self.machines[id.slot].is_left_out => {}
-            Output::RecordFence(fence) => {
-                let what = format!("is fenced without a cause: {}", fence.explanation);
-                self.observer.violate("I37", Some(id.slot), what);
-            }
             Output::Recheck => self.arrange_repair(id, RepairStep::Recheck),
             Output::Restart(restart @ (Restart::Recheck | Restart::Mended)) => {
                 self.arrange_repair(id, RepairStep::Restart(restart))
@@ -186,7 +183,13 @@ impl World {
                     .note(self.now, Some(id.slot), Traced::CreateLog, words, || {
                         format!("{membership:?}")
                     });
-                self.observer.log_asked(&bootstrap);
+                let may_found = self.check_founding(id.slot, &membership);
+                self.observer.log_asked(id.slot, &bootstrap, may_found);
+                self.locate(id.slot);
+                if bootstrap.configuration.as_deref() == Some(&membership.configuration()) {
+                    // No event reports the first members.
+                    self.machines[id.slot].known_members = Some(Membership::clone(&membership));
+                }
                 let request = LogRequest {
                     membership,
                     bootstrap,
@@ -238,7 +241,7 @@ impl World {
 
     fn send(&mut self, from: usize, to: &Address, mut message: Message) {
         let Some(to) = self.reached(from, to) else { return };
-        if !self.upgrades.understands(from, &message) || self.crosses_recovery((from, to), &message) {
+        if !self.upgrades.understands(from, &message) {
             return;
         }
         self.upgrades.sign(from, &mut message);
@@ -255,8 +258,9 @@ impl World {
             }
             script.note_message(from, to, &message);
         }
+        self.check_sent((from, to), &message);
         if let Message::Peer(PeerMessage::Raft(raft)) = &message {
-            self.observer.sends(from, raft);
+            self.observer.at(from).sends(from, raft);
         }
         let words = fingerprint(&message);
         self.trace.note(self.now, Some(from), Traced::Send, words, || {
@@ -304,7 +308,9 @@ impl World {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
-        self.observer.check_confirmed(id.slot, token, &response);
+        self.observer
+            .at(id.slot)
+            .check_confirmed(id.slot, token, &response);
         match process.waiting.remove(&token) {
             Some(Waiting::Client { client, attempt }) => {
                 self.reply(

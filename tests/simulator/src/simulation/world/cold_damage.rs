@@ -9,6 +9,7 @@ use raftkv_core::store::history::store_of;
 use raftkv_core::store::{FlushMetadata, StoreNumber, flush_metadata_in};
 use raftkv_protocol::Revision;
 
+use super::promises::Risk;
 use super::store::StoreStep;
 use super::workers::{Job, Worker};
 use super::{ProcessId, World};
@@ -22,7 +23,7 @@ pub(super) fn flushed(base: &TwinBase) -> Option<FlushMetadata> {
 impl World {
     /// Flips a bit, and sometimes restarts the process. A segment that is not flushed yet can cost the node its log.
     pub(super) fn damage_cold(&mut self, slot: usize) {
-        let may_expend = self.may_expend(slot);
+        let may_expend = self.may_risk(Risk::Loss(&[slot]));
         let machine = &mut self.machines[slot];
         // A snapshot copies the files that it has verified without another check.
         let process = machine
@@ -99,6 +100,7 @@ impl World {
         if process.is_giving_up {
             // The oldest revision is refused too while its memtable is not flushed.
             self.observer
+                .at(id.slot)
                 .past_given_up(Revision(process.history.oldest_kept().0 + 1));
         }
         let Some(repair) = repair else { return };

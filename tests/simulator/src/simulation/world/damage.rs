@@ -18,6 +18,7 @@ use raftkv_protocol::Answer;
 use raftkv_protocol::backup_file::rows::{RECORDS, VALUES};
 
 use super::machine::Machine;
+use super::promises::Risk;
 use super::store::StoreStep;
 use super::{Micros, ProcessId, World};
 use crate::simulation::schedule::{NodeSet, Remains};
@@ -62,6 +63,11 @@ impl Damage {
         self.store
             .filter(|(_, prevents_start)| *prevents_start)
             .map(|(store, _)| store)
+    }
+
+    /// Returns whether a store of this disk was damaged or unreadable at some time.
+    pub(super) fn has_struck(&self) -> bool {
+        self.faults > 0 || self.outage_until.is_some()
     }
 
     /// An operator restores the files of the store.
@@ -125,7 +131,7 @@ impl Machine {
     }
 
     /// Returns whether the current store is damaged or stands in for a damaged one.
-    fn is_damaged(&self) -> bool {
+    pub(super) fn is_damaged(&self) -> bool {
         self.process.as_ref().is_some_and(|process| {
             process.node.is_state_damaged()
                 || self.damage.store.is_some_and(|(store, _)| store == process.store)
@@ -142,9 +148,7 @@ impl Machine {
 impl World {
     /// Damages the current store of a running node, if another member has an intact one.
     pub(super) fn damage_state(&mut self, slot: usize, prevents_start: bool) {
-        let is_other = |other: &&Machine| other.slot != slot && self.is_good_member(other.slot);
-        let mut others = self.machines.iter().filter(is_other);
-        let has_copy = others.any(|other| other.process.is_some() && !other.is_damaged());
+        let has_copy = self.may_risk(Risk::DamagedState(slot));
         let machine = &mut self.machines[slot];
         let formed = machine
             .process
@@ -241,7 +245,7 @@ impl World {
             .as_ref()
             .is_some_and(|process| process.store == store)
         {
-            self.observer.flushed(id.slot, &machine.base);
+            self.observer.at(id.slot).flushed(id.slot, &machine.base);
         }
     }
 
@@ -299,7 +303,9 @@ impl World {
         if let RepairStep::Switch(store) = step
             && let Some(received) = process.snapshots.received.get(store)
         {
-            self.observer.state_fetched(id.slot, received.last.index.get());
+            self.observer
+                .at(id.slot)
+                .state_fetched(id.slot, received.last.index.get());
         }
         process.repair_steps.push_back(step);
         self.arrange_store_step(id, self.scenario.plan.store.seal_us, StoreStep::Repair);
@@ -351,7 +357,7 @@ impl World {
         if self.use_received(id, store).is_none() {
             return;
         }
-        self.observer.state_switched(id.slot);
+        self.observer.at(id.slot).state_switched(id.slot);
         let local = self.machines[id.slot].clock.local(self.now);
         if let Some(process) = self.machines[id.slot].process_of(id.life) {
             process.snapshots.installed = Some(store);
@@ -365,7 +371,7 @@ impl World {
     /// Returns whether any disk was damaged in this run.
     pub(super) fn has_damaged(&self) -> bool {
         let mut disks = self.machines.iter().map(|machine| &machine.damage);
-        disks.any(|damage| damage.faults > 0 || damage.outage_until.is_some())
+        disks.any(Damage::has_struck)
     }
 
     /// Returns whether damaged nodes have no source: no intact voter of the core can continue with their logs.

@@ -4,6 +4,7 @@ use raftkv_raft::simulation::mark;
 
 use super::clients::Reply;
 use super::machine::{ArmedCrash, Process, Waiting};
+use super::promises::Risk;
 use super::{Happening, Machine, Micros, World};
 use crate::simulation::random::exponential;
 use crate::simulation::schedule::{Action, DiskCall, LeaderFault, NodeSet, Remains};
@@ -143,7 +144,7 @@ impl World {
     /// Stalls a link of the leader, at most until the faults end.
     fn stall_link(&mut self, peer: usize, for_us: Micros, back_us: Micros) {
         let from = self.leader().unwrap_or(0);
-        let to = (from + peer) % self.machines.len();
+        let to = (from + peer) % self.scenario.plan.nodes;
         let until = (self.now + for_us)
             .min(self.scenario.plan.length_us)
             .max(self.now);
@@ -261,6 +262,7 @@ impl World {
                 for_us,
             } => self.fail_reads(nodes, prevents_start, for_us),
             Action::DamageState { node, prevents_start } => self.damage_state(node, prevents_start),
+            Action::Disaster(disaster) => self.try_disaster(disaster, 0),
             Action::DamageCold { node } => self.damage_cold(node),
             Action::Clog { from, to, for_us } => self.network.clog(from, to, self.now + for_us),
             Action::StallLink {
@@ -389,7 +391,7 @@ impl World {
         self.trace.note(self.now, Some(slot), Traced::Crash, words, || {
             format!("{remains:?} remains")
         });
-        self.observer.crashed(slot);
+        self.observer.at(slot).crashed(slot);
         process.workers.mark_crash();
         let is_reported = remains == Remains::PageCache && self.scenario.plan.network.resets_told;
         for waiting in process.waiting.into_values() {
@@ -430,24 +432,11 @@ impl World {
         }
     }
 
-    /// Returns whether one more node may lose its data. A majority of good copies must remain.
-    pub(super) fn may_expend(&self, slot: usize) -> bool {
-        if self.observer.decided_configuration().is_some() {
-            return !self.is_change_asked() && self.keep_quorum_without(slot);
-        }
-        let expended = self
-            .machines
-            .iter()
-            .filter(|machine| machine.is_expended())
-            .count();
-        self.machines[slot].is_expended() || expended < self.scenario.plan.expendable_nodes()
-    }
-
     /// Flips a bit once a mark in the log proves all durable data complete. Corruption in the last batch
     /// before its mark cannot be distinguished from a torn write (R41). It could destroy the last good copy
     /// of data that was just acknowledged, which the fault budget excludes.
     pub(super) fn rot_when_proven(&mut self, slot: usize, tries: u32) {
-        if self.settling.is_some() || !self.may_expend(slot) {
+        if self.settling.is_some() || !self.may_risk(Risk::Loss(&[slot])) {
             return;
         }
         let machine = &self.machines[slot];
@@ -481,26 +470,22 @@ impl World {
     }
 
     fn wipe(&mut self, slot: usize, down_us: u64) {
-        if !self.may_expend(slot) {
+        if !self.may_risk(Risk::Loss(&[slot])) {
             return;
         }
         self.kill(slot, Remains::Synced, down_us);
         // If no node of the original bootstrap is still a member, these nodes would bootstrap a second
         // cluster with their old flags.
-        let mut others = (0..self.machines.len()).filter(|&other| other != slot);
+        let mut others = (0..self.scenario.plan.nodes).filter(|&other| other != slot);
         let formed = others.find(|&other| self.observer.is_formed(other));
-        let is_bootstrapping_node_left =
-            formed.is_some_and(|first| first < self.scenario.plan.bootstrapping_nodes());
-        // The same holds for the nodes left out of a recovery, if they bootstrapped the old cluster.
-        let new_home = self.machines[slot]
-            .is_left_out
-            .then(|| self.new_home(slot))
-            .flatten();
+        let is_peer = |first: usize| match self.machines[slot].peers {
+            Some(peers) => peers.contains(first),
+            None => first < self.scenario.plan.bootstrapping_nodes() && !self.was_recovered(),
+        };
+        let is_peer_left = formed.is_some_and(is_peer);
         let machine = &mut self.machines[slot];
         machine.replace_disk(&self.scenario.plan);
-        if new_home.is_some() {
-            machine.joins = new_home;
-        } else if !is_bootstrapping_node_left {
+        if !is_peer_left {
             machine.joins = formed.or(machine.joins);
         }
         let after = machine.life;

@@ -163,7 +163,7 @@ impl World {
 
     /// Hands a request to any machine, and returns whether its process runs.
     fn hand_to_any(&mut self, request: Request, is_quiet: bool) -> bool {
-        let (to, sent_us) = (self.floods.rng.usize(..self.machines.len()), self.now);
+        let (to, sent_us) = (self.floods.rng.usize(..self.scenario.plan.nodes), self.now);
         let waiting = Waiting::Flood(FloodCall { sent_us, is_quiet });
         self.machines[to].paused_until <= self.now && self.hand(to, waiting, request, PATIENCE_US).is_some()
     }

@@ -15,16 +15,18 @@ use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
 use raftkv_core::watch::HubSettings;
-use raftkv_protocol::{Address, Introduction, Limits, NodeId, NodeName, Revision};
+use raftkv_protocol::{Address, Introduction, Limits, Member, NodeId, NodeName, Revision};
 use raftkv_raft::{Index, Install, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
 use super::connections::Cancelled;
+use super::copies::Provenance;
 use super::damage::{Damage, RepairStep};
 use super::hangs::Hang;
 use super::jobs::JobRequest;
 use super::operators::OperationId;
 use super::snapshots::Snapshots;
+use super::standing::Heard;
 use super::tenants::CallName;
 use super::volume::Volume;
 use super::watch_threads::WatchThread;
@@ -36,7 +38,7 @@ use crate::simulation::observer::Conduct;
 use crate::simulation::operators::SparesCome;
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, seed_of, stream};
-use crate::simulation::schedule::Remains;
+use crate::simulation::schedule::{NodeSet, Remains};
 
 /// Upper bound of the memory that a memtable uses per key, in addition to the key and its value.
 const MAP_ENTRY_BYTES: u64 = 180;
@@ -74,6 +76,7 @@ pub(super) struct Process {
     pub(super) workers: Workers,
     pub(super) conduct: Conduct,
     pub(super) hang: Option<Hang>,
+    pub(super) heard: Heard,
     pub(super) watches: WatchThread,
     /// Reader of pages of ranges. It keeps states open between pages.
     pub(super) pages: Arc<PageReader<TwinView>>,
@@ -126,6 +129,7 @@ impl Process {
             workers: Workers::default(),
             conduct: Conduct::new(&node, started),
             hang: None,
+            heard: Heard::default(),
             watches: WatchThread::new(watches),
             pages: Arc::default(),
             install: None,
@@ -261,10 +265,19 @@ pub(super) struct Machine {
     pub(super) known_members: Option<Membership>,
     /// Whether the machine is permanently stopped.
     pub(super) is_given_up: bool,
-    /// Whether a recovery excluded the machine, and its disk still belongs to the old cluster.
+    /// Whether it is a further machine, or has a log of another cluster than the chosen one. Clients do not use it then.
     pub(super) is_left_out: bool,
-    /// Whether a new cluster was made from its data directory.
-    pub(super) is_recovered: bool,
+    pub(super) provenance: Provenance,
+    /// Incarnation in which the data directory was durably fenced.
+    pub(super) fenced_in: Option<Life>,
+    /// The further machine that has its address for now.
+    pub(super) displaced_by: Option<usize>,
+    /// Grows whenever its files are replaced, so that an event for the former ones is ignored.
+    pub(super) uses: u32,
+    /// The members in a directory that it has moved aside.
+    pub(super) former_members: Vec<Member>,
+    /// The machines in its `--peers`; `None`: those of the plan.
+    pub(super) peers: Option<NodeSet>,
     /// Slot that receives its join requests, if it is to join a running cluster.
     pub(super) joins: Option<usize>,
 }
@@ -278,7 +291,7 @@ impl Machine {
         let disk = SimulatedDisk::new(seed_of(plan.seed, Stream::Disk, slot as u64));
         Machine {
             slot,
-            name: NodeName::from(format!("node{}", slot + 1).as_str()),
+            name: name(slot),
             address: address(slot, 0),
             config: None,
             directory: SimulatedDirectory::new(disk.clone()),
@@ -314,7 +327,12 @@ impl Machine {
             known_members: None,
             is_given_up: false,
             is_left_out: false,
-            is_recovered: false,
+            provenance: Provenance::Own,
+            fenced_in: None,
+            displaced_by: None,
+            uses: 0,
+            former_members: Vec::new(),
+            peers: None,
             joins: match plan.operators.spares_come {
                 SparesCome::Asking => {
                     (slot >= plan.bootstrapping_nodes()).then(|| slot % plan.bootstrapping_nodes())
@@ -348,14 +366,10 @@ impl Machine {
         })
     }
 
-    /// Returns whether the machine has lost its data, or may have.
-    pub(super) fn is_expended(&self) -> bool {
-        self.is_rotten || self.wipes > 0
-    }
-
     /// Returns the identity whose data is still complete.
     pub(super) fn good_identity(&self) -> Option<raftkv_raft::NodeId> {
-        (!self.is_rotten).then_some(raftkv_raft::NodeId(self.identity.0))
+        (!self.is_rotten && !self.is_left_out && self.displaced_by.is_none())
+            .then_some(raftkv_raft::NodeId(self.identity.0))
     }
 
     /// Replaces the disk by an empty one with a new identity. The process must not be running.
@@ -377,12 +391,18 @@ impl Machine {
         self.damage = Damage::default();
         self.quarantined_in = None;
         self.is_left_out = false;
-        self.is_recovered = false;
+        (self.provenance, self.fenced_in) = (Provenance::Own, None);
+        self.uses += 1;
+        self.former_members.clear();
         // A node that joins on the new disk reports its own address.
         self.is_moving = false;
         self.known_members = None;
         self.is_given_up = false;
     }
+}
+
+pub(super) fn name(slot: usize) -> NodeName {
+    NodeName::from(format!("node{}", slot + 1).as_str())
 }
 
 /// Returns the address of a machine after this number of changes.
@@ -404,19 +424,19 @@ pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> Nod
     }
     let is_alone = slot == 0 && machine.life == 1;
     let named = match plan.operators.spares_come {
-        SparesCome::Named if !is_alone => machines.len(),
+        SparesCome::Named if !is_alone => plan.nodes,
         SparesCome::Named | SparesCome::Asking => plan.bootstrapping_nodes(),
     };
-    // After a recovery the flags list no peers. One node continues, and the others are configured to join it.
-    let has_recovered = machines.iter().any(|other| other.is_recovered) && !machine.is_left_out;
     // The server does not accept `--peers` and `--join` together.
-    let named = if has_recovered || machine.joins.is_some() {
-        0
-    } else {
-        named
+    let is_peer = |peer: &&Machine| {
+        machine.joins.is_none()
+            && machine
+                .peers
+                .map_or(peer.slot < named, |peers| peers.contains(peer.slot))
     };
-    let mut peers: Vec<_> = machines[..named]
+    let mut peers: Vec<_> = machines
         .iter()
+        .filter(is_peer)
         .map(|peer| (peer.name.clone(), peer.address.clone()))
         .collect();
     peers.sort();

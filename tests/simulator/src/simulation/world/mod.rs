@@ -30,7 +30,11 @@
 //! operators.rs      changes of members and of the leader
 //! roster.rs         changes of members by public id
 //! upgrades.rs       mixed builds, and raises of the cluster version
-//! recovery.rs       recovery after the loss of a majority
+//! promises.rs       which faults may combine
+//! disasters.rs      actions on whole directories; further machines
+//! copies.rs         copies of directories, and their use
+//! recovery.rs       recoveries and restores
+//! standing.rs       who may found a cluster, take part, or be fenced
 //! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
 //! strikes.rs        faults that wait for a coverage mark
@@ -51,10 +55,12 @@ mod carry_out;
 mod clients;
 mod cold_damage;
 mod connections;
+mod copies;
 mod coroutine;
 mod crash_points;
 mod damage;
 mod directory;
+mod disasters;
 mod excuses;
 mod faults;
 mod floods;
@@ -65,6 +71,7 @@ mod losses;
 mod machine;
 mod operators;
 
+mod promises;
 mod quarantine;
 mod ranges;
 mod recovery;
@@ -76,6 +83,7 @@ pub(crate) mod scripted;
 
 mod settle;
 mod snapshots;
+mod standing;
 mod starts;
 mod storage;
 mod store;
@@ -102,6 +110,7 @@ use raftkv_raft::{Entry, Fetch, HardState};
 use self::backups::{BackupStep, Backups};
 use self::clients::{Clients, Reply};
 use self::crash_points::Crossed;
+use self::disasters::{DisasterStep, Disasters};
 use self::floods::Floods;
 use self::forwarding::ForwardedRequest;
 use self::jobs::{Job, JobStep};
@@ -117,8 +126,9 @@ use self::upgrades::Upgrades;
 use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
 use self::wire::{describe, fingerprint};
+use super::disasters::MOST_MACHINES;
 use super::network::{Arrival, Network};
-use super::observer::{AppendLimits, Attempt, Observer, Timekeeping};
+use super::observer::{AppendLimits, Attempt, Observer, Observers, Timekeeping};
 use super::plan::{Accusation, CALM_AFTER_US, Ending};
 use super::queue::{Micros, Queue};
 use super::schedule::{Action, NodeSet, Scenario};
@@ -249,11 +259,8 @@ enum Happening {
         leader: NodeSet,
         others: NodeSet,
     },
-    /// A machine of the old cluster, left out of a recovery, gets an empty disk and is configured to join the
-    /// new one.
-    LeftOutEnds {
-        slot: usize,
-    },
+    /// An event of disasters.
+    Disaster(DisasterStep),
     /// A disk is corrupted, if this is allowed now.
     Rot {
         slot: usize,
@@ -323,7 +330,7 @@ impl Happening {
             | Happening::Rot { .. }
             | Happening::Accuse { .. }
             | Happening::Pose
-            | Happening::LeftOutEnds { .. }
+            | Happening::Disaster(_)
             | Happening::Start { .. }
             | Happening::Reply { .. }
             | Happening::ClientTimeout { .. }
@@ -357,7 +364,8 @@ pub(crate) struct World {
     jobs: Vec<Job>,
     upgrades: Upgrades,
     operators: Operators,
-    pub(crate) observer: Observer,
+    disasters: Disasters,
+    pub(crate) observer: Observers,
     pub(crate) trace: Trace,
     pub(crate) strikes: Strikes,
     /// Number of effects carried out by all nodes together.
@@ -370,8 +378,6 @@ pub(crate) struct World {
     calm: Option<Settling>,
     is_over: bool,
     is_quorum_lost: bool,
-    /// Whether a cluster was recovered from one data directory.
-    was_recovered: bool,
     arrivals: Vec<Arrival>,
     outputs_buffer: Vec<Output>,
     happened: u64,
@@ -402,15 +408,18 @@ impl World {
             jobs: jobs::jobs_of(plan),
             upgrades: Upgrades::new(plan),
             operators: Operators::default(),
-            observer: Observer::new(
-                plan.nodes,
-                AppendLimits {
-                    entries: plan.raft.max_append_entries,
-                    bytes: plan.raft.max_append_bytes,
-                },
-                Timekeeping::of(&scenario),
-            )
-            .reporting_only(plan.only_invariant.clone()),
+            disasters: Disasters::default(),
+            observer: Observers::new(
+                Observer::new(
+                    plan.nodes.max(MOST_MACHINES),
+                    AppendLimits {
+                        entries: plan.raft.max_append_entries,
+                        bytes: plan.raft.max_append_bytes,
+                    },
+                    Timekeeping::of(&scenario),
+                )
+                .reporting_only(plan.only_invariant.clone()),
+            ),
             trace: Trace::new(out),
             strikes: Strikes::default(),
             effects: 0,
@@ -420,7 +429,6 @@ impl World {
             calm: None,
             is_over: false,
             is_quorum_lost: false,
-            was_recovered: false,
             arrivals: Vec::new(),
             outputs_buffer: Vec::new(),
             happened: 0,
@@ -539,7 +547,7 @@ impl World {
             Happening::Rot { slot, tries } => self.rot_when_proven(slot, tries),
             Happening::Accuse { slot, tries } => self.accuse(slot, tries),
             Happening::Pose => self.pose_as_member(),
-            Happening::LeftOutEnds { slot } => self.left_out_ends(slot),
+            Happening::Disaster(step) => self.disaster_step(step),
             Happening::Watch(step) => self.watch_step(step),
             Happening::Visit(step) => self.visit_step(&step),
             Happening::Flood => self.flood_step(),
@@ -568,7 +576,7 @@ impl World {
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
-        let committed = self.observer.committed_for(id.slot);
+        let committed = self.observer.of(id.slot).committed_for(id.slot);
         let verdict = process.conduct.handle(&mut process.node, local, input, committed);
         self.observer.judge(id.slot, verdict);
         self.wants_poll(id);
@@ -632,6 +640,7 @@ impl World {
             .note(self.now, Some(to), Traced::Receive, fingerprint(&message), || {
                 describe(&message)
             });
+        self.note_heard(id, &message);
         self.handle(id, message);
     }
 
@@ -695,6 +704,6 @@ impl World {
     fn slot_of(&self, address: &raftkv_protocol::Address) -> Option<usize> {
         self.machines
             .iter()
-            .position(|machine| machine.address == *address)
+            .position(|machine| machine.address == *address && machine.displaced_by.is_none())
     }
 }

@@ -23,7 +23,8 @@ use raftkv_protocol::{
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Configuration, NodeId};
 
-use super::machine::{self, Process, Waiting};
+use super::machine::{self, Waiting};
+use super::promises::{Risk, Shrinking, is_quorum};
 use super::wire::answer_words;
 use super::{Happening, Micros, World};
 use crate::simulation::observer::RosterRequestSent;
@@ -47,6 +48,7 @@ struct AskedChange {
     until: Micros,
     /// Member that the change removes.
     leaves: Option<NodeId>,
+    shrinking: Option<Shrinking>,
     forced: Option<Forced>,
 }
 
@@ -70,7 +72,7 @@ pub(super) struct Operators {
 impl World {
     /// Sends an operation to a node, and waits up to `patience_us`.
     pub(super) fn operate(&mut self, operation: Operation, via: usize, patience_us: Micros) {
-        if via >= self.machines.len() {
+        if via >= self.scenario.plan.nodes {
             return;
         }
         if let Operation::Roster(call) = operation {
@@ -96,17 +98,9 @@ impl World {
                 promotion,
                 force,
             } => {
-                let last = self.machines.len().checked_sub(1)?;
+                let last = self.scenario.plan.nodes - 1;
                 (node <= last && at <= last).then_some(())?;
                 self.command_to_enter(node, at, promotion, force)
-            }
-            Operation::Recover {
-                node,
-                left_out,
-                for_us,
-            } => {
-                self.recover(node, left_out, for_us);
-                None
             }
             Operation::Move { node } => {
                 self.move_to_another_address(node);
@@ -122,18 +116,21 @@ impl World {
 
     /// Prefers the members on these machines, or makes them the voters.
     fn place(&mut self, nodes: NodeSet, are_voters: bool, via: usize, patience_us: Micros) {
-        let slots = (0..self.machines.len()).filter(|slot| nodes.contains(*slot));
-        let (names, members): (Vec<_>, Vec<_>) = slots
-            .filter_map(|slot| Some((self.machines[slot].name.clone(), self.member_in(slot)?)))
-            .unzip();
-        let has_data = has_lasting_quorum(&Configuration::of_voters(members), &self.good_identities());
-        if !self.is_reachable(via) || (are_voters && !has_data) {
+        let slots = (0..self.scenario.plan.nodes)
+            .filter(|slot| nodes.contains(*slot) && self.member_in(*slot).is_some());
+        let names = Vec::from_iter(slots.clone().map(|slot| self.machines[slot].name.clone()));
+        let switch = Shrinking::Switch(slots.collect());
+        if !self.is_reachable(via) || (are_voters && !self.may_risk(Risk::Change(&switch))) {
             return;
         }
         let operation = self.next_operation_id();
         let placement = match are_voters {
             true => {
                 self.expect_change(operation, (None, None), patience_us);
+                self.operators
+                    .asked
+                    .entry(operation)
+                    .and_modify(|asked| asked.shrinking = Some(switch));
                 self.observer.switch_sent(&names);
                 Placement::Voters(names)
             }
@@ -145,13 +142,12 @@ impl World {
     }
 
     pub(super) fn command_to_leave(&mut self, node: usize, force: Force) -> Option<MemberCommand> {
-        let identity = self.member_in(node)?;
-        self.forget_old_changes();
-        let one_leaves = self.operators.asked.values().any(|asked| asked.leaves.is_some());
-        (!one_leaves && self.can_do_without(identity)).then(|| MemberCommand::Remove {
-            name: self.machines[node].name.clone(),
-            force,
-        })
+        self.member_in(node)?;
+        self.may_risk(Risk::Change(&Shrinking::Removal(node)))
+            .then(|| MemberCommand::Remove {
+                name: self.machines[node].name.clone(),
+                force,
+            })
     }
 
     /// Returns the member with the name of this machine.
@@ -173,7 +169,7 @@ impl World {
     ) -> Option<MemberCommand> {
         let configuration = self.observer.decided_configuration()?.clone();
         let machine = &self.machines[node];
-        if machine.is_left_out {
+        if machine.is_left_out || machine.displaced_by.is_some() {
             return None;
         }
         let (name, identity) = (machine.name.clone(), NodeId(machine.identity.0));
@@ -282,6 +278,9 @@ impl World {
             AskedChange {
                 until,
                 leaves,
+                shrinking: leaves
+                    .and_then(|member| self.observer.slot_of(member))
+                    .map(Shrinking::Removal),
                 forced,
             },
         );
@@ -377,8 +376,8 @@ impl World {
     }
 
     /// Restarts a member at an address that the others do not know.
-    fn move_to_another_address(&mut self, node: usize) {
-        if self.may_move(node) {
+    pub(super) fn move_to_another_address(&mut self, node: usize) {
+        if self.may_risk(Risk::Move(node)) {
             let machine = &mut self.machines[node];
             machine.moves += 1;
             let address = machine::address(node, machine.moves);
@@ -388,22 +387,12 @@ impl World {
 
     /// Restarts two members, each at the address of the other.
     fn swap_addresses(&mut self, node: usize, other: usize) {
-        if node != other && self.may_move(node) && self.may_move(other) {
+        if node != other && self.may_risk(Risk::Move(node)) && self.may_risk(Risk::Move(other)) {
             mark("operators: two members exchanged their addresses");
             let former = self.machines[node].address.clone();
             self.restart_at(node, self.machines[other].address.clone());
             self.restart_at(other, former);
         }
-    }
-
-    fn may_move(&self, node: usize) -> bool {
-        self.machines.get(node).is_some_and(|machine| {
-            !self.machines.iter().any(|machine| machine.is_moving)
-                && self.member_in(node) == machine.good_identity()
-                && self.knows_where_all_are(node)
-                && !machine.is_given_up
-                && self.observer.is_formed(node)
-        })
     }
 
     /// Restarts a member at this address. A node that is not yet part of a cluster receives it through new flags.
@@ -412,28 +401,11 @@ impl World {
         let machine = &mut self.machines[node];
         machine.is_moving = true;
         machine.address = address;
-        for other in 0..self.machines.len() {
+        for other in 0..self.scenario.plan.nodes {
             if !self.observer.is_formed(other) {
                 self.kill(other, Remains::PageCache, REFIT_US);
             }
         }
-    }
-
-    /// Returns whether a moving node has durably stored all addresses. Otherwise two nodes that moved could never find each
-    /// other again. Without its own last move, its directory is like an older copy.
-    fn knows_where_all_are(&self, node: usize) -> bool {
-        let machine = &self.machines[node];
-        let is_written = |process: &Process| process.syncing.is_none() && process.writes.is_empty();
-        let Some(known) = &machine.known_members else {
-            return false;
-        };
-        let decided = self.observer.decided_configuration();
-        let are_all = decided.is_some_and(|decided| known.configuration() == **decided);
-        let are_there = self.machines.iter().all(|other| {
-            let stored = known.everyone().find(|member| member.identity == other.identity);
-            stored.is_none_or(|member| member.address == other.address)
-        });
-        machine.process.as_ref().is_some_and(is_written) && are_all && are_there
     }
 
     /// Records that a node has applied a committed configuration, and marks machines that joined by it.
@@ -460,14 +432,19 @@ impl World {
         self.operators.roster_calls.clear();
     }
 
-    fn forget_old_changes(&mut self) {
-        let now = self.now;
-        self.operators.asked.retain(|_, asked| asked.until > now);
-    }
-
     /// Returns whether a requested change of members may still be executed.
     pub(super) fn is_change_asked(&self) -> bool {
         self.operators.asked.values().any(|asked| asked.until > self.now)
+    }
+
+    /// Returns those of these changes that can cost a quorum.
+    pub(super) fn asked_changes(&self) -> impl Iterator<Item = &Shrinking> {
+        let open = self
+            .operators
+            .asked
+            .values()
+            .filter(|asked| asked.until > self.now);
+        open.filter_map(|asked| asked.shrinking.as_ref())
     }
 
     /// Returns whether the members may change, automatically or by a request.
@@ -478,44 +455,9 @@ impl World {
         };
         self.is_change_asked()
             || self.is_machine_expected()
+            || (0..self.machines.len()).any(|slot| self.is_awaited(slot) && self.member_in(slot).is_none())
             || in_force.len() > 1
             || !in_force.iter().all(|known| is_settled(known))
-    }
-
-    /// Returns whether a majority still holds all data without this member.
-    fn can_do_without(&self, identity: NodeId) -> bool {
-        let in_force = self.observer.configurations_in_force();
-        in_force.iter().all(|configuration| {
-            let mut smaller = Configuration::clone(configuration);
-            smaller.voters.remove(&identity);
-            if let Some(outgoing) = &mut smaller.outgoing {
-                outgoing.remove(&identity);
-            }
-            has_lasting_quorum(&smaller, &self.good_identities())
-        })
-    }
-
-    /// Returns whether a majority still holds all data if this machine loses its disk.
-    pub(super) fn keep_quorum_without(&self, slot: usize) -> bool {
-        let mut others = self.good_identities();
-        others.remove(&NodeId(self.machines[slot].identity.0));
-        let in_force = self.observer.configurations_in_force();
-        // A member without a log can get one only through members that have one.
-        let is_formed = |other: &NodeId| {
-            let place = self.observer.slot_of(*other);
-            place.is_some_and(|place| self.observer.is_formed(place))
-        };
-        let members = in_force.iter().flat_map(|known| known.members());
-        members
-            .filter(|member| others.contains(member))
-            .any(|member| is_formed(&member))
-            && in_force.iter().all(|known| has_lasting_quorum(known, &others))
-    }
-
-    /// Returns the identities whose machines still have all their data.
-    fn good_identities(&self) -> BTreeSet<NodeId> {
-        let machines = self.machines.iter();
-        machines.filter_map(|machine| machine.good_identity()).collect()
     }
 
     /// Returns whether these machines can commit entries in every configuration in force.
@@ -525,21 +467,6 @@ impl World {
         let core = serving.filter_map(|&slot| self.machines[slot].good_identity());
         let core: BTreeSet<NodeId> = core.collect();
         let in_force = self.observer.configurations_in_force();
-        in_force.iter().all(|known| lead(known, &core, 0))
+        in_force.iter().all(|known| is_quorum(known, &core, 0))
     }
-}
-
-/// Returns whether these nodes are a majority, even if all other learners become voters.
-fn has_lasting_quorum(configuration: &Configuration, good: &BTreeSet<NodeId>) -> bool {
-    lead(
-        configuration,
-        good,
-        configuration.learners.difference(good).count(),
-    )
-}
-
-/// Returns whether these nodes are a majority of each half, with `against` additional votes against them.
-fn lead(configuration: &Configuration, these: &BTreeSet<NodeId>, against: usize) -> bool {
-    let mut halves = std::iter::once(&configuration.voters).chain(&configuration.outgoing);
-    halves.all(|half| 2 * half.intersection(these).count() > half.len() + 2 * against)
 }

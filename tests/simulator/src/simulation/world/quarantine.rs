@@ -41,7 +41,7 @@ impl World {
         let Some(messages) = accusation else {
             return self.accuse_later(slot, tries);
         };
-        self.observer.accused(slot);
+        self.observer.at(slot).accused(slot);
         for message in messages {
             self.handle(id, Input::Peer(message));
         }

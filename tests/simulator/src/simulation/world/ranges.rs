@@ -62,7 +62,7 @@ impl World {
     /// Handles a page: requests the next one from any node, or completes the listing.
     pub(super) fn page_arrived(&mut self, client: usize, page: &RangePage) {
         let next = self.clients.next_attempt();
-        let nodes = self.machines.len();
+        let nodes = self.scenario.plan.nodes;
         let Some(cursor) = &page.cursor else {
             return self.listing_over(client);
         };

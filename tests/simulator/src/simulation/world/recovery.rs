@@ -1,60 +1,63 @@
-//! Recovery by operators: a majority is lost permanently, and a new cluster is made from the data of one
-//! machine.
+//! Recoveries and restores, by the code of `raftkv recover` and `raftkv restore`.
 //!
-//! All machines fail at once. One directory is recovered by the code of `server recover`. The others get
-//! empty disks and are configured to join. Some of them first return with their old data, and run as members
-//! of the old cluster until their disks are replaced, too. They receive no requests, but their earlier
-//! messages are still in transit, and they must not mix with the new cluster. Clients start again from
-//! nothing, because the answers they received, and their leases and sessions, may be lost.
+//! When a new cluster replaces the chosen one, all machines fail at once. One gets the new cluster, and the others get empty
+//! disks. Some of them first return with their old data, and run as members of the old cluster. They receive no requests, but
+//! their observer still watches them. Clients start again from nothing, because the answers they received, and their leases
+//! and sessions, may be lost.
 
 use std::error::Error;
 
-use bytes::Bytes;
+use raftkv_core::data_directory::{fence, origin};
+use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::life::Purpose;
-use raftkv_core::recovery::{self, BegunAnew, RecoveryError, StateFiles, Successor, configuration_at};
+use raftkv_core::recovery::{
+    self, Moment, RecoveryError, StateFiles, Succession, Successor, configuration_at,
+};
 use raftkv_core::store::base::Base;
 use raftkv_core::store::flush_metadata_in;
+use raftkv_core::store::history::History;
 use raftkv_protocol::ClusterId;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryId, Index, Term};
 
+use super::backups::restore;
+use super::copies::Provenance;
+use super::disasters::DisasterStep;
 use super::machine::identity;
-use super::upgrades::stored_version;
-use super::{Happening, Micros, World};
-use crate::simulation::observer::Recovery;
-use crate::simulation::random::{Stream, seed_of};
+use super::operators::REFIT_US;
+use super::promises::Risk;
+use super::starts::WORLD_BEGINS_US;
+use super::{Happening, ProcessId, World};
+use crate::simulation::disasters::{LISTENS_US, Replacement, Source};
+use crate::simulation::observer::{Inheritance, Recovery};
+use crate::simulation::random::{Stream, mix_bytes, seed_of};
 use crate::simulation::schedule::{NodeSet, Remains};
 use crate::simulation::trace::Traced;
 
-/// Delay until the recovered node, and the nodes that join it, are started.
-const REFIT_US: Micros = 20_000;
+/// The data of a new cluster, in the LSM store of its machine.
+struct Data {
+    history: History<SimulatedDisk>,
+    log: Inheritance,
+    /// The hash of the backup, if it comes from one.
+    backup: Option<u64>,
+}
 
 impl World {
-    /// Recovers the directory of this machine, if its data is intact. The machines in `left_out` return
-    /// for a while.
-    pub(super) fn recover(&mut self, node: usize, left_out: NodeSet, for_us: Micros) {
-        let is_good = self.machines.get(node).is_some_and(|machine| {
-            !machine.is_rotten
-                && !machine.is_given_up
-                && !machine.is_moving
-                && !machine.is_left_out
-                && machine.quarantined_in.is_none()
-        });
-        if !is_good || self.was_recovered {
-            return;
+    /// Replaces the chosen cluster; `None`: that is not possible now.
+    pub(super) fn replace_cluster(&mut self, replacement: Replacement) -> Option<()> {
+        let (Replacement { node, source, .. }, nodes) = (replacement, self.scenario.plan.nodes);
+        match source {
+            Source::Directory => self.may_risk(Risk::Recovery(node)).then_some(())?,
+            Source::Backup => drop(self.disasters.backup.as_ref()?),
         }
-        // A directory that holds only the bootstrap entry contains nothing to recover. That refusal has its
-        // own test.
-        if self.observer.durable_entries(self.machines[node].identity.0) < 2 {
-            return;
+        (nodes..self.machines.len()).for_each(|slot| self.switch_off(slot));
+        (0..nodes).for_each(|slot| self.kill(slot, Remains::Synced, 0));
+        match source {
+            Source::Directory if !self.holds_a_member(node) => return Some(()),
+            Source::Directory => {}
+            Source::Backup => self.machines[node].replace_disk(&self.scenario.plan),
         }
-        for slot in 0..self.machines.len() {
-            self.kill(slot, Remains::Synced, 0);
-        }
-        if !self.holds_a_member(node) {
-            return;
-        }
-        self.was_recovered = true;
+        (self.disasters.has_replaced, self.disasters.has_lost_majority) = (true, false);
         self.queue.retain(outlives_recovery);
         self.clients.begin_anew();
         self.tenants.begin_anew();
@@ -63,35 +66,32 @@ impl World {
         self.begin_backups();
         self.begin_jobs();
         self.begin_operators_anew();
-        // The command names a lack of space, and the operator frees some.
-        self.machines[node].make_room();
-        if let Err(refusal) = self.recover_directory(node) {
-            let what = format!("an intact directory was not recovered: {refusal}");
-            return self.observer.violate("I27", Some(node), what);
-        }
-        self.start_later(node);
-        for slot in (0..self.machines.len()).filter(|&slot| slot != node) {
+        self.make_new_cluster(node, source, replacement.supersedes);
+        let all = NodeSet::of(&Vec::from_iter(0..nodes));
+        let peers = Some(if replacement.with_peers { all } else { NodeSet(0) });
+        for slot in 0..nodes {
             let machine = &mut self.machines[slot];
-            machine.is_left_out =
-                left_out.contains(slot) && !machine.is_rotten && machine.quarantined_in.is_none();
-            if machine.is_left_out {
-                self.start_later(slot);
-                self.queue
-                    .push(self.now + for_us, Happening::LeftOutEnds { slot });
-            } else {
-                self.join_on_empty_disk(slot);
+            if slot != node && replacement.left_out.contains(slot) && !replacement.with_peers {
+                (machine.is_left_out, machine.uses) = (true, machine.uses + 1);
+                let (uses, for_us) = (machine.uses, replacement.down_us + replacement.for_us);
+                self.start_after(slot, REFIT_US + replacement.down_us);
+                self.arrange_disaster_step(for_us, DisasterStep::Ends { slot, uses });
+                continue;
             }
+            if slot != node {
+                machine.replace_disk(&self.scenario.plan);
+            }
+            (machine.peers, machine.joins) =
+                (peers, (slot != node && !replacement.with_peers).then_some(node));
+            self.start_after(slot, REFIT_US);
         }
+        Some(())
     }
 
     /// Returns whether the directory holds a configuration in which its node is a member. The directory of a
     /// removed node is refused, and all machines continue as before.
     fn holds_a_member(&mut self, node: usize) -> bool {
-        let machine = &mut self.machines[node];
-        machine.crash_in_disk = None;
-        machine.crash_in_flush = None;
-        machine.disk.heal();
-        machine.base.heal();
+        self.repair_machine(node);
         let opened = self.open_directory(node, Purpose::Repair);
         let (restored, machine) = (
             opened.ok().and_then(|opened| opened.restored),
@@ -100,116 +100,161 @@ impl World {
         restored.is_none_or(|restored| recovery::is_of_a_member(&restored, &machine.name) != Ok(false))
     }
 
-    /// Returns whether a recovery took place.
-    pub(crate) fn was_recovered(&self) -> bool {
-        self.was_recovered
+    /// Ends the faults of a disk. The commands name a lack of space, and the operator frees some.
+    fn repair_machine(&mut self, slot: usize) {
+        let machine = &mut self.machines[slot];
+        (machine.crash_in_disk, machine.crash_in_flush) = (None, None);
+        machine.disk.heal();
+        machine.make_room();
+        machine.base.heal();
     }
 
-    fn recover_directory(&mut self, node: usize) -> Result<(), Box<dyn Error>> {
-        let opened = self.open_directory(node, Purpose::Repair)?;
-        let config = self.log_config();
-        let plan = &self.scenario.plan;
-        let machine = &mut self.machines[node];
+    /// Returns whether a recovery or a restore has replaced the first cluster.
+    pub(crate) fn was_recovered(&self) -> bool {
+        self.disasters.has_replaced
+    }
+
+    /// Makes a new cluster on a stopped machine, from its directory or from the backup. On a further machine it is a test.
+    pub(super) fn make_new_cluster(&mut self, slot: usize, source: Source, supersedes: bool) {
+        self.repair_machine(slot);
+        let data = match source {
+            Source::Directory => self.fold_log(slot),
+            Source::Backup => self.load_backup(slot),
+        };
+        if let Err(refusal) = data.and_then(|data| self.begin_cluster(slot, &data, supersedes)) {
+            let what = format!("no cluster was made from an intact {source:?}: {refusal}");
+            self.observer.violate("I27", Some(slot), what);
+        }
+    }
+
+    fn fold_log(&mut self, slot: usize) -> Result<Data, Box<dyn Error>> {
+        let opened = self.open_directory(slot, Purpose::Repair)?;
+        let (restored, log, history) = (opened.restored, opened.log, opened.history);
+        self.observer.started(slot, restored.as_ref(), false);
+        let (restored, log) = restored.zip(log).ok_or(RecoveryError::Nothing)?;
+        let files = StateFiles {
+            base: &self.machines[slot].base,
+            history: &history,
+            store: self.scenario.plan.store.config(),
+        };
+        recovery::fold_log_into_base(&log.reader(), restored, &files)?;
+        let (log, backup) = (self.observer.log_at(slot), None);
+        Ok(Data { history, log, backup })
+    }
+
+    fn load_backup(&mut self, slot: usize) -> Result<Data, Box<dyn Error>> {
+        mark("disasters: a cluster was restored from a backup");
+        let (file, log) = self.disasters.backup.clone().ok_or(RecoveryError::Nothing)?;
+        let machine = &mut self.machines[slot];
+        let received = restore(&file, &machine.disk)?;
+        machine
+            .directory
+            .bases()
+            .insert(received.store, received.base.clone());
+        machine.base = received.base;
+        let (history, backup) = (received.history, Some(mix_bytes(0, &file)));
+        Ok(Data { history, log, backup })
+    }
+
+    fn begin_cluster(&mut self, slot: usize, data: &Data, supersedes: bool) -> Result<(), Box<dyn Error>> {
+        let (plan, config) = (&self.scenario.plan, self.log_config());
+        let machine = &mut self.machines[slot];
         machine.wipes += 1;
         let successor = Successor {
-            cluster: ClusterId(seed_of(plan.seed, Stream::Identity, u64::MAX) | 1),
-            identity: identity(plan, node, machine.wipes),
+            cluster: ClusterId(
+                seed_of(
+                    plan.seed,
+                    Stream::Identity,
+                    u64::MAX - self.disasters.new_clusters,
+                ) | 1,
+            ),
+            identity: identity(plan, slot, machine.wipes),
         };
-        let (restored, log, history) = (opened.restored, opened.log, opened.history);
-        self.observer.started(node, restored.as_ref(), false);
-        let (Some(restored), Some(log)) = (restored, log) else {
-            return Err(RecoveryError::Nothing.into());
+        self.disasters.new_clusters += 1;
+        let moment = Moment {
+            now_us: Some(WORLD_BEGINS_US + self.now),
+            is_recovery: data.backup.is_none(),
+            succession: [Succession::Independent, Succession::Superseding][usize::from(supersedes)],
         };
-        let files = StateFiles {
-            base: &machine.base,
-            history: &history,
-            store: plan.store.config(),
-        };
-        let history_from = history.view().first_event().0 - 1;
-        let version = stored_version(&restored);
-        recovery::fold_log_into_base(&log.reader(), restored, &files)?;
-        drop(log);
-        let state = (&machine.base, &history);
-        let begun = recovery::begin_anew((&machine.disk, config), state, &machine.name, successor)?;
-        machine.identity = begun.membership.members[0].identity;
-        machine.joins = None;
-        machine.is_recovered = true;
-        machine.known_members = None;
-        // The roster follows the members, which must have the version of the directory.
-        let stored = flush_metadata_in(&machine.base.view()?)?.and_then(|flushed| flushed.bootstrap);
-        let members = begun.membership.encode_at(version);
-        let payload = stored.map(|entry| entry.payload);
-        let payload = payload.filter(|payload| payload.starts_with(&members));
-        self.tell_recovered(node, &begun, &payload.unwrap_or(members), history_from);
-        Ok(())
-    }
-
-    fn tell_recovered(&mut self, node: usize, begun: &BegunAnew, payload: &Bytes, history_from: u64) {
-        let bootstrap = EntryId {
-            term: Term(1),
-            index: Index::FIRST,
-        };
-        let first = EntryId {
-            term: begun.base.term.next(),
-            index: begun.base.index.next(),
-        };
+        let history_from = data.history.view().first_event().0 - 1;
+        let revision_before =
+            flush_metadata_in(&machine.base.view()?)?.map_or(0, |flushed| flushed.revision.0);
+        let state = (&machine.base, &data.history);
+        let begun =
+            recovery::begin_anew_at((&machine.disk, config), state, &machine.name, (successor, moment))?
+                .begun;
+        origin::store(&machine.disk, begun.origin(data.backup))?;
+        fence::remove(&machine.disk)?;
+        machine.forget_files();
+        (machine.identity, machine.provenance) = (begun.membership.members[0].identity, Provenance::Restored);
+        (machine.has_run_with_identity, machine.left) = (true, None);
         let words = [begun.base.index.get(), begun.revision.0];
-        self.trace.note(self.now, Some(node), Traced::Recover, words, || {
+        self.trace.note(self.now, Some(slot), Traced::Recover, words, || {
             format!("{begun:?}")
         });
-        let entry_at = |id| Entry {
-            payload: payload.clone(),
-            ..configuration_at(id, &begun.membership)
+        let flushed = flush_metadata_in(&machine.base.view()?)?;
+        let stored = flushed
+            .and_then(|flushed| flushed.bootstrap)
+            .ok_or(RecoveryError::Nothing)?;
+        let entry_at = |term, index| Entry {
+            payload: stored.payload.clone(),
+            ..configuration_at(EntryId { term, index }, &begun.membership)
         };
         let recovery = Recovery {
-            identity: self.machines[node].identity.0,
+            identity: machine.identity.0,
             base: begun.base,
             revision: begun.revision.0,
             names_from: begun.names_from,
             history_from,
-            bootstrap: &entry_at(bootstrap),
-            configuration: &entry_at(first),
+            supersedes,
+            bootstrap: &entry_at(Term(1), Index::FIRST),
+            configuration: &entry_at(begun.base.term.next(), begun.base.index.next()),
         };
-        self.observer.recovered(node, &recovery);
-        // Watches continue from slightly below the revision gap.
-        let leap = recovery::leap_into(begun.membership.cluster);
-        let before = begun.revision.0.saturating_sub(leap + 3);
-        self.watchers.go_on_from(before.max(2));
-    }
-
-    fn start_later(&mut self, slot: usize) {
-        let machine = &mut self.machines[slot];
-        machine.is_given_up = false;
-        let after = machine.life;
-        self.queue
-            .push(self.now + REFIT_US, Happening::Start { slot, after });
-    }
-
-    fn join_on_empty_disk(&mut self, slot: usize) {
-        self.machines[slot].replace_disk(&self.scenario.plan);
-        self.machines[slot].joins = self.new_home(slot);
-        self.start_later(slot);
-    }
-
-    /// Returns the slot at which a machine of the old cluster can join the new one.
-    pub(super) fn new_home(&self, slot: usize) -> Option<usize> {
-        let recovered = self.machines.iter().position(|machine| machine.is_recovered);
-        // The recovered machine may have received another disk since then.
-        let is_of_the_new_cluster = |other: &usize| *other != slot && !self.machines[*other].is_left_out;
-        recovered.or_else(|| (0..self.machines.len()).find(is_of_the_new_cluster))
-    }
-
-    /// Ends the process of a machine that was left out of the recovery, and replaces its disk.
-    pub(super) fn left_out_ends(&mut self, slot: usize) {
-        let machine = &self.machines[slot];
-        if !machine.is_left_out || self.settling.is_some() {
-            return;
+        let is_chosen = slot < plan.nodes;
+        self.observer.recovered(slot, &data.log, &recovery, is_chosen);
+        if is_chosen {
+            // Watches continue from slightly below the revision gap.
+            self.watchers.go_on_from(revision_before.saturating_sub(3).max(2));
         }
-        if machine.process.is_some() {
+        self.locate(slot);
+        Ok(())
+    }
+
+    /// Gives a machine of another cluster an empty disk, and lets it join the chosen one.
+    pub(super) fn join_new_cluster(&mut self, slot: usize) {
+        if self.machines[slot].process.is_some() {
             mark("operators: a node that a recovery left out ran beside the new cluster");
         }
         self.kill(slot, Remains::Synced, REFIT_US);
-        self.join_on_empty_disk(slot);
+        let home = (0..self.scenario.plan.nodes).find(|other| self.is_good_member(*other));
+        let machine = &mut self.machines[slot];
+        machine.replace_disk(&self.scenario.plan);
+        machine.joins = home.or(machine.joins);
+        self.start_after(slot, REFIT_US);
+    }
+
+    /// Follows the manual for a new cluster that an old leader has called: stops the old nodes, and restarts the new one. The
+    /// old nodes get power again when it has begun.
+    pub(super) fn restart_successor(&mut self, id: ProcessId) {
+        let process = self.machines[id.slot].process_of(id.life);
+        if process.is_none_or(|process| process.node.mode().votes) || !self.observer.is_chosen(id.slot) {
+            return;
+        }
+        for slot in 0..self.machines.len() {
+            if self.observer.is_superseded_by_chosen(slot) {
+                self.kill(slot, Remains::PageCache, LISTENS_US + REFIT_US);
+            }
+        }
+        self.kill(id.slot, Remains::PageCache, REFIT_US);
+    }
+
+    /// Returns whether a new cluster will admit this machine without a command, and waits for it before it begins.
+    pub(super) fn is_awaited(&self, slot: usize) -> bool {
+        let lists_it = |first: &super::Machine| {
+            first.provenance == Provenance::Restored && first.peers.is_some_and(|peers| peers.contains(slot))
+        };
+        let mut machines = self.machines.iter().filter(|machine| !machine.is_left_out);
+        machines.any(lists_it) && self.machines[slot].good_identity().is_some()
     }
 }
 
@@ -227,6 +272,7 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::ClockIsTrue { .. }
         | Happening::Accuse { .. }
         | Happening::Pose
+        | Happening::Disaster(_)
         | Happening::Visit(_)
         | Happening::Flood
         | Happening::Upgrade
@@ -251,7 +297,6 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::Reply { .. }
         | Happening::ClientTimeout { .. }
         | Happening::ClientRetry { .. }
-        | Happening::LeftOutEnds { .. }
         | Happening::Rot { .. }
         | Happening::Watch(_)
         | Happening::Tenant(_)

@@ -33,7 +33,14 @@ impl World {
             cause,
         });
         match reason {
-            Restart::Admitted(_) => self.observer.gave_up_files(id.slot, identity),
+            Restart::Admitted(cluster) => self
+                .observer
+                .of_cluster(cluster.0)
+                .gave_up_files(id.slot, identity),
+            // It waits beside its files, as if they were damaged.
+            Restart::SecondCluster if self.observer.of(id.slot).is_unused_founder() => {
+                machine.is_rotten = true
+            }
             Restart::Recheck | Restart::Mended => {}
             _ if machine.is_rotten => {}
             _ => {
@@ -41,21 +48,6 @@ impl World {
                 self.observer.violate("I37", Some(id.slot), what);
             }
         }
-    }
-
-    /// Returns whether a message would let the old cluster of a recovery take in a machine. Operators must prevent that.
-    pub(super) fn crosses_recovery(&self, (from, to): (usize, usize), message: &Message) -> bool {
-        if !self.was_recovered {
-            return false;
-        }
-        let is_rejoin = matches!(message, Message::Node(NodeMessage::Rejoin(_)));
-        // The member lists of an old majority would stop the new cluster (R102).
-        let is_list = matches!(
-            message.clone().without_account(),
-            Message::Peer(PeerMessage::Introduce(_))
-        );
-        (is_rejoin || is_list) && self.machines[from].is_left_out
-            || is_rejoin && self.machines[to].is_left_out
     }
 
     /// Arranges the next request of the second process, if the run has one.

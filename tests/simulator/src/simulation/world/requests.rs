@@ -18,7 +18,13 @@ impl World {
         mut request: Request,
         patience_us: Micros,
     ) -> Option<()> {
-        if self.machines[to].is_left_out {
+        let is_for_its_cluster = match waiting {
+            Waiting::Operator(_) => true,
+            // The connection of a forwarded request names its receiver.
+            Waiting::Node { origin, .. } => self.observer.are_of_one_cluster(origin.slot, to),
+            _ => !self.machines[to].is_left_out,
+        };
+        if !is_for_its_cluster {
             return None;
         }
         let hop = match waiting {
@@ -53,7 +59,7 @@ impl World {
         let deadline = local.after(Duration::from_micros(patience_us));
         let id = self.machines[to].process_id()?;
         let token = self.machines[to].process_of(id.life)?.token(waiting);
-        self.observer.is_asked(to, token, &request);
+        self.observer.at(to).is_asked(to, token, &request);
         let event = Input::Request {
             token,
             request,

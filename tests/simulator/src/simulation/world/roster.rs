@@ -64,6 +64,7 @@ impl World {
     /// Returns the next change that makes a machine a voter. One that has lost its disk must be removed first.
     fn change_to_join(&mut self, node: usize, at: usize, promotion: Promotion) -> Option<RosterChange> {
         let machine = self.machines.get(node).filter(|machine| !machine.is_left_out)?;
+        let is_awaited = self.is_awaited(node);
         let (identity, joins) = (NodeId(machine.identity.0), machine.joins);
         self.machines.get(at)?;
         if let Some(id) = self.public_id(identity) {
@@ -73,7 +74,7 @@ impl World {
             self.start_anew(node, at);
         } else if joins.is_some() {
             self.join_request_elsewhere(node, at);
-        } else if node != at && self.observer.is_formed(at) && !self.observer.is_formed(node) {
+        } else if node != at && !is_awaited && self.observer.is_formed(at) && !self.observer.is_formed(node) {
             // Only a node with `--join` uses a reservation.
             self.kill(node, Remains::PageCache, REFIT_US);
             self.machines[node].joins = Some(at);
@@ -125,7 +126,7 @@ impl World {
         let machine = &self.machines[slot];
         let client = format!("http://{}:{}", machine.name, 2379 + machine.life / 2);
         let urls = Urls::new(vec![url(&machine.address)], vec![client]);
-        self.observer.advertises(&machine.name, &urls);
+        self.observer.at(slot).advertises(&machine.name, &urls);
         urls
     }
 

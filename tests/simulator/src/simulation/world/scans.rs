@@ -60,7 +60,7 @@ impl World {
                 }
             }
             Scan::IsRead(store, state) => {
-                self.observer.check_scan(id.slot, &state);
+                self.observer.at(id.slot).check_scan(id.slot, &state);
                 if store == current && !self.read_past(id, &state) {
                     return;
                 }
@@ -91,7 +91,7 @@ impl World {
             state,
             revisions: &revisions,
         };
-        let checked = self.observer.check_past(id.slot, &check, &mut rng);
+        let checked = self.observer.at(id.slot).check_past(id.slot, &check, &mut rng);
         let checked = checked.or_else(|error| history.give_up(&error, state.view()).map(drop).ok_or(error));
         self.survives(id, checked).is_some()
     }

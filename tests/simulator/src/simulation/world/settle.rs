@@ -61,13 +61,14 @@ impl World {
         }
         // Writes held by a stalled disk complete at the scheduled end of the stall.
         let hanging = self.hanging();
-        let healed = [&core[..], &hanging].concat();
+        let bystanders = self.bystanders();
+        let healed = [&core[..], &hanging, &bystanders].concat();
         let stalls = healed.iter().map(|&slot| self.machines[slot].stalled_until);
         let until = stalls.max().unwrap_or(0).max(self.now) + self.rest_bound();
         let heals = matches!(ending, Ending::Settled | Ending::Whole);
         if heals {
             self.heal(&healed);
-            if ending == Ending::Settled && hanging.is_empty() {
+            if ending == Ending::Settled && healed == core {
                 self.isolate_perhaps(&core);
             }
             self.clients.heal(core.clone());
@@ -103,9 +104,9 @@ impl World {
     }
 
     /// Handles a majority without its data. The faults leave a majority of each configuration, and of each that a
-    /// learner's promotion can give, so only a quarantine explains that. It can hit any node (R47).
+    /// learner's promotion can give, so only a quarantine, which can hit any node (R47), or the loss of many disks explains that.
     fn quorum_is_lost(&mut self) {
-        if !self.observer.has_accused() {
+        if !(self.observer.has_accused() || self.disasters.has_lost_majority) {
             let in_force = self.observer.configurations_in_force();
             let what = format!(
                 "only {:?} hold their data, which is no majority of {in_force:?}",
@@ -138,7 +139,7 @@ impl World {
         };
         let rng = &mut stream(self.scenario.plan.seed, Stream::Settle, 0);
         rng.shuffle(&mut all);
-        all.retain(|&slot| self.is_good_member(slot));
+        all.retain(|&slot| self.is_good_member(slot) || self.is_awaited(slot));
         if self.needs_all_members() {
             all.sort_unstable();
             return all;
@@ -165,7 +166,9 @@ impl World {
         let all = 0..self.machines.len();
         match self.observer.decided_configuration() {
             None => all.collect(),
-            Some(_) => all.filter(|&slot| self.is_good_member(slot)).collect(),
+            Some(_) => all
+                .filter(|&slot| self.is_good_member(slot) || self.is_awaited(slot))
+                .collect(),
         }
     }
 
@@ -249,6 +252,7 @@ impl World {
             + moves
             + repairs
             + self.relief_us()
+            + self.aftermath_us()
             + 2_000_000
             + entries * (round_trip_us(plan) + applying_us(plan))
     }
@@ -300,15 +304,19 @@ impl World {
             self.settling = None;
             return self.settle_with(self.good_members());
         }
-        let unrest = self.unrest(&core);
+        let unrest = self.unrest(&core).map(|what| ("I20", what));
+        let unrest = unrest.or_else(|| {
+            self.unmet_rule(&core)
+                .filter(|_| !self.is_led_from_outside(&core))
+        });
         let rests_since = self.settling.as_ref().and_then(|settling| settling.rests_since);
         match (unrest, rests_since) {
             (Some(_), None) if self.now >= until && self.is_beyond_repair(&core) => {
                 (self.is_quorum_lost, self.is_over) = (true, true);
                 return;
             }
-            (Some(what), None) if self.now >= until => {
-                self.observer.violate("I20", None, what);
+            (Some((invariant, what)), None) if self.now >= until => {
+                self.observer.violate(invariant, None, what);
                 return;
             }
             (None, since) if self.has_all_ended(&core, since.unwrap_or(self.now)) => {

@@ -178,7 +178,7 @@ impl World {
                     let what = format!("reports damage on an intact disk: {}", warning.text);
                     self.observer.violate("I20", Some(id.slot), what);
                 }
-                self.observer.past_given_up(before);
+                self.observer.at(id.slot).past_given_up(before);
             }
         }
     }
@@ -197,8 +197,10 @@ impl World {
         };
         if let PartOutcome::Whole(state) = taken
             && let Some(received) = process.snapshots.received.get(state.store)
+            // The state for an older copy that has elected itself is from another history.
+            && !self.observer.of(id.slot).is_fork()
         {
-            self.observer.flushed(id.slot, &received.files.base);
+            self.observer.at(id.slot).flushed(id.slot, &received.files.base);
         }
         self.handle(id, input);
     }

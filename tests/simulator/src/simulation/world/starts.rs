@@ -1,6 +1,6 @@
 //! The start of a process: the real loop opens its directory (`directory.rs`), and this file judges the result.
 
-use raftkv_core::internal::{Handled, Input, Replica, ReplicaSettings, Start};
+use raftkv_core::internal::{FOUNDING_WAIT, Handled, Input, Replica, ReplicaSettings, Start};
 use raftkv_core::life::{Fault, Opened, Purpose, SimulatedDirectory};
 use raftkv_core::replica::{DamagedFiles, Restored};
 
@@ -29,14 +29,16 @@ impl World {
     /// Starts the process, unless it was started in the meantime.
     pub(super) fn start(&mut self, slot: usize, after: Life) {
         let machine = &mut self.machines[slot];
-        if machine.process.is_some() || machine.life != after || machine.is_given_up {
+        if machine.process.is_some()
+            || machine.life != after
+            || machine.is_given_up
+            || machine.displaced_by.is_some()
+        {
             return;
         }
         machine.life += 1;
         let identity = machine.identity;
-        if !machine.is_left_out {
-            self.observer.identity_drawn(slot, identity.0);
-        }
+        self.observer.identity_drawn(slot, identity.0);
         let mut opened = self.open_directory(slot, Purpose::RepairOrRejoin);
         let machine = &mut self.machines[slot];
         let needs_others = opened.as_ref().map_or_else(Fault::is_damage, is_waiting);
@@ -60,7 +62,13 @@ impl World {
         }
         self.follow_identity(slot, &opened);
         self.check_directory(slot, opened.restored.as_ref());
-        self.run_process(slot, opened, |_| {});
+        let machine = &self.machines[slot];
+        let contacts = Vec::from_iter(machine.former_members.iter().map(|member| member.address.clone()));
+        // On its first disk a node has nobody to listen for.
+        let founding_wait = FOUNDING_WAIT * machine.wipes.min(1);
+        self.run_process(slot, opened, |start| {
+            (start.settings.contacts, start.settings.founding_wait) = (contacts, founding_wait);
+        });
     }
 
     /// Returns whether a node may ask for its place beside its files. Otherwise it stays down, or starts again.
@@ -72,7 +80,7 @@ impl World {
             self.refused(slot, cause, true);
             return false;
         }
-        machine.is_given_up = machine.is_left_out || self.settling.is_some();
+        machine.is_given_up = self.settling.is_some();
         !machine.is_given_up
     }
 
@@ -92,9 +100,7 @@ impl World {
             }
             machine.forget_files();
         }
-        if !machine.is_left_out {
-            self.observer.identity_drawn(slot, opened.identity.0);
-        }
+        self.observer.identity_drawn(slot, opened.identity.0);
     }
 
     fn refused(&mut self, slot: usize, why: &str, is_damage: bool) {
@@ -156,9 +162,10 @@ impl World {
         self.observer
             .opened_directory(slot, &self.machines[slot].disk, log.is_some());
         self.observer.started(slot, restored.as_ref(), is_stand_in);
+        self.locate(slot);
         let lost_before = self.machines[slot].lost_history_before;
-        self.observer.past_given_up(self.machines[slot].given_up);
-        self.observer.history_found(slot, &history, lost_before);
+        self.observer.at(slot).past_given_up(self.machines[slot].given_up);
+        self.observer.at(slot).history_found(slot, &history, lost_before);
         let urls = self.urls(slot);
         let plan = &self.scenario.plan;
         let settings = ReplicaSettings {
@@ -204,6 +211,10 @@ impl World {
                     Snapshots::new(part_bytes, machine.directory.clone(), store),
                     plan.watches.settings(),
                 ));
+                machine
+                    .process
+                    .iter_mut()
+                    .for_each(|process| process.heard.started_at = local);
                 let id = ProcessId { slot, life };
                 self.expect_refusals(id, is_stand_in);
                 self.wants_poll(id);

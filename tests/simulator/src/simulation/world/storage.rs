@@ -94,7 +94,7 @@ impl World {
     pub(super) fn persisted(&mut self, id: ProcessId, number: WriteNumber) {
         self.observer
             .relies_on(id.slot, &self.machines[id.slot].disk, Needed::Log);
-        self.observer.persisted(id.slot, number);
+        self.observer.at(id.slot).persisted(id.slot, number);
         self.trace
             .note(self.now, Some(id.slot), Traced::Persisted, [number.0, 0], || {
                 format!("{number:?}")
@@ -155,7 +155,7 @@ impl World {
             return;
         };
         if let Input::Fetched { entries, .. } = &input {
-            self.observer.fetched(id.slot, fetch.from, entries);
+            self.observer.at(id.slot).fetched(id.slot, fetch.from, entries);
         }
         let words = [fetch.from.get(), fetch.to.get()];
         self.trace
@@ -196,6 +196,7 @@ impl World {
         }
         self.observer.relies_on(id.slot, &machine.disk, Needed::Log);
         self.observer
+            .at(id.slot)
             .log_created(id.slot, &request.bootstrap, request.hard_state);
         self.arrange_mark(id);
         self.handle(id, Input::LogCreated);

@@ -190,7 +190,9 @@ impl World {
             Output::CutLog { keep_from } => {
                 // The log removes only whole segments, so a wrong request often does no harm.
                 let last = keep_from.previous().unwrap_or(keep_from);
-                self.observer.log_cut(id.slot, last, &self.machines[id.slot].base);
+                self.observer
+                    .at(id.slot)
+                    .log_cut(id.slot, last, &self.machines[id.slot].base);
                 (plan.seal_us, StoreStep::Cut(keep_from))
             }
             // The simulator frees this memory when the effect is dropped.
@@ -330,7 +332,7 @@ impl World {
             ..
         } = input
         {
-            self.observer.past_given_up(oldest_kept);
+            self.observer.at(id.slot).past_given_up(oldest_kept);
         }
         self.handle(id, input);
         if is_due {
@@ -406,7 +408,7 @@ impl World {
                 world.measure_space(id);
             }
             if is_checked(flushes) {
-                world.observer.flushed(id.slot, &base);
+                world.observer.at(id.slot).flushed(id.slot, &base);
             }
             world.report(id, REPORTED_AFTER_US, flushed);
             match world.files_of(id, store) {
@@ -443,7 +445,7 @@ impl World {
         };
         let job = Job::new(plan.flush_us, tend, move |world, migrated| {
             if let Some(base) = migrated {
-                world.observer.flushed(id.slot, &base);
+                world.observer.at(id.slot).flushed(id.slot, &base);
             }
         });
         self.assign(id, worker, job);
@@ -475,6 +477,7 @@ impl World {
                 if let Some(base) = cut {
                     world
                         .observer
+                        .at(id.slot)
                         .log_cut(id.slot, base.index, &world.machines[id.slot].base);
                     world.report(id, REPORTED_AFTER_US, Input::LogCut { base });
                 }
@@ -496,6 +499,6 @@ impl World {
             .and_then(|process| process.node.store())
             .filter(|store| !store.is_within_entry());
         let Some(store) = store else { return };
-        self.observer.check_whole_state(id.slot, store, &base);
+        self.observer.at(id.slot).check_whole_state(id.slot, store, &base);
     }
 }

@@ -17,6 +17,7 @@ use raftkv_raft::{Entry, EntryKind};
 
 use super::machine::Waiting;
 use super::{Happening, Micros, World};
+use crate::simulation::disasters::MOST_MACHINES;
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, exponential, stream};
 use crate::simulation::schedule::Remains;
@@ -46,7 +47,8 @@ impl Upgrades {
             true => old,
             false => ClusterVersion::HIGHEST,
         };
-        let highest = (0..plan.nodes).map(build).collect();
+        let mut highest = Vec::from_iter((0..plan.nodes).map(build));
+        highest.resize(plan.nodes.max(MOST_MACHINES), ClusterVersion::HIGHEST);
         Upgrades {
             rng,
             highest,
@@ -96,7 +98,7 @@ impl World {
             return self.upgrades.highest.fill(ClusterVersion::HIGHEST);
         }
         self.arrange_upgrade();
-        let slot = self.upgrades.rng.usize(..self.machines.len());
+        let slot = self.upgrades.rng.usize(..self.scenario.plan.nodes);
         let machine = &self.machines[slot];
         let Some(process) = machine
             .process

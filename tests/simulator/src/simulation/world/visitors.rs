@@ -133,7 +133,7 @@ impl World {
     pub(super) fn visit_step(&mut self, step: &VisitStep) {
         match *step {
             VisitStep::Next => {
-                let to = self.visitors.rng.usize(..self.machines.len());
+                let to = self.visitors.rng.usize(..self.scenario.plan.nodes);
                 self.queue
                     .push(self.now, Happening::Visit(VisitStep::Arrives(to)));
                 self.arrange_visit();

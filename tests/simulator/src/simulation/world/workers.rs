@@ -196,7 +196,9 @@ impl World {
         let mut failures = disk.failures().into_iter().skip(earlier_failures);
         job.failed = job.failed.or(failures.find(|failed| *failed != Operation::Read));
         if let Some(first_event) = job.first_event().filter(|after| Some(*after) > before) {
-            self.observer.past_given_up(Revision(first_event.0 - 1));
+            self.observer
+                .at(id.slot)
+                .past_given_up(Revision(first_event.0 - 1));
         }
         match progress {
             Progress::Suspended(step) => {

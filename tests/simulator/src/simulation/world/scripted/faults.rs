@@ -94,11 +94,6 @@ impl Cluster {
         self.world.network.set_delays(|from, to| micros(delay(from, to)));
     }
 
-    /// Makes each message of a machine late by a random time up to this one.
-    pub(crate) fn set_lag(&mut self, machine: usize, most_us: u64) {
-        self.world.network.set_lag(machine, most_us);
-    }
-
     /// Sets the time of a sync of the log.
     pub fn set_sync_time(&mut self, time: Duration) {
         self.world.scenario.plan.disk.sync_us = micros(time);

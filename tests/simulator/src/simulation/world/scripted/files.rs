@@ -5,45 +5,25 @@
     reason = "a failure of these intact files fails the script"
 )]
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use fastrand::Rng;
 use raftkv_core::data_directory::{fence, identity, origin};
-use raftkv_core::disk::simulated::{DurableImage, UnsyncedSectors};
 use raftkv_core::disk::{Disk, SimulatedDisk};
 use raftkv_core::internal::RemainingFiles;
-use raftkv_core::life::{Directory, Opened, Purpose, SimulatedDirectory};
+use raftkv_core::life::{Opened, Purpose, SimulatedDirectory};
 use raftkv_core::log::{Log, LogDamage, LogOwner, SurveyedLog, is_segment};
 use raftkv_core::membership::{Membership, Roster};
 use raftkv_core::recovery::{self, Loader, Moment, StateFiles, Succession, Successor, configuration_at};
 use raftkv_core::store::base::{Base, Row, TwinBase};
 use raftkv_core::store::history::{History, HistoryStatistics};
-use raftkv_core::store::{StoreNumber, record_in};
-use raftkv_protocol::{CheckedCommand, ClusterId, Command, Member, NodeId, Revision, decode_command};
+use raftkv_core::store::record_in;
+use raftkv_protocol::{CheckedCommand, ClusterId, Command, NodeId, Revision, decode_command};
 use raftkv_raft::{EntryId, EntryKind, HardState, Index, Term};
 
+use super::super::copies::DirectoryCopy;
 use super::super::starts::WORLD_BEGINS_US;
 use super::Cluster;
-
-/// A copy of a data directory.
-pub struct DirectoryCopy {
-    image: DurableImage,
-    bases: BTreeMap<StoreNumber, TwinBase>,
-}
-
-impl DirectoryCopy {
-    /// Puts this copy on top of an earlier one, with a tool that takes some segments of the log for unchanged.
-    pub(crate) fn on_top_of(mut self, mut earlier: DirectoryCopy, rng: &mut Rng) -> DirectoryCopy {
-        earlier
-            .image
-            .files
-            .retain(|name, _| is_segment(name) && rng.u8(..4) > 0);
-        self.image.files.extend(earlier.image.files);
-        self
-    }
-}
 
 /// Kind of damage to a stored record.
 #[derive(Clone, Copy, Debug)]
@@ -108,29 +88,17 @@ impl Cluster {
     /// Copies the files of a machine. Of a running node, these are the durable ones.
     #[must_use]
     pub fn files(&self, machine: usize) -> DirectoryCopy {
-        if !self.is_up(machine) {
-            self.disk(machine).set_unsynced(UnsyncedSectors::Kept);
-            self.disk(machine).power_lost();
-        }
-        let image = self.disk(machine).durable_image();
-        let scratch = SimulatedDirectory::new(SimulatedDisk::new(0));
-        let bases = self.world.machines[machine].directory.bases().clone();
-        let copy = |(store, base)| (store, scratch.fork_base(&base, store).unwrap());
-        let bases = bases.into_iter().map(copy).collect();
-        DirectoryCopy { image, bases }
+        self.world.machines[machine].copy_files()
     }
 
     /// Replaces the data directory of a machine, and gives it the name and the identity of the files.
     pub fn put_files(&mut self, machine: usize, files: DirectoryCopy) {
         self.lose_log(machine);
-        let disk = SimulatedDisk::with_image(machine as u64, files.image);
+        self.world.machines[machine].put_files(files);
         let mut config = self.settings(machine).clone();
-        (config.introduction.identity, config.introduction.name) = identity::load(&disk).unwrap().unwrap();
+        (config.introduction.identity, config.introduction.name) =
+            identity::load(self.disk(machine)).unwrap().unwrap();
         self.reconfigure(machine, config);
-        let machine = &mut self.world.machines[machine];
-        (machine.directory, machine.disk) = (SimulatedDirectory::new(disk.clone()), disk);
-        *machine.directory.bases() = files.bases;
-        machine.has_run_with_identity = true;
     }
 
     /// Copies the data directory of one machine to another.
@@ -276,16 +244,6 @@ impl Cluster {
     #[must_use]
     pub fn membership(&self, machine: usize) -> Option<Membership> {
         Membership::decode(&self.survey_log(machine)?.configurations().first()?.payload).ok()
-    }
-
-    /// The cluster of a machine's log, and the members at its end.
-    pub(crate) fn last_members(&self, machine: usize) -> Option<(ClusterId, Vec<Member>)> {
-        if self.is_formed(machine) && self.node(machine).mode().votes {
-            let status = self.node(machine).status(self.now);
-            return status.cluster.zip(Some(status.members));
-        }
-        let last = Membership::decode(&self.survey_log(machine)?.configurations().last()?.payload).ok()?;
-        Some((last.cluster, last.members))
     }
 
     /// What a node would know of its files if they were damaged now.

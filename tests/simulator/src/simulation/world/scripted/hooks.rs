@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::internal::{Input, Output, Restart};
-use raftkv_core::membership::Membership;
 use raftkv_core::replica::{ForwardOutcome, HistoryDefaults, LogEvent, Token};
 use raftkv_protocol::internal::{Message, NodeMessage, Occasion};
 use raftkv_protocol::{Presence, Response};
@@ -56,10 +55,6 @@ pub struct Script {
     pub withholds: Option<fn(&Output) -> bool>,
     /// Selects the messages that every link loses.
     pub loses: Option<fn(&Message) -> bool>,
-    /// Whether each poll is repeated to check that it has left nothing undone, and messages are kept for a failure.
-    pub(crate) is_thorough: bool,
-    /// The first members of each log that was created.
-    pub(crate) founded: Vec<Membership>,
     pub(super) machines: Vec<Controls>,
     /// The last messages: their time, sender and receiver.
     pub(super) recent: VecDeque<(Micros, usize, usize, Message)>,
@@ -88,19 +83,16 @@ impl Script {
     pub(super) fn new(machines: usize, now: Time) -> Script {
         Script {
             now,
-            is_thorough: true,
             machines: (0..machines).map(|_| Controls::default()).collect(),
             ..Script::default()
         }
     }
 
     pub(in crate::simulation::world) fn note_message(&mut self, from: usize, to: usize, message: &Message) {
-        if self.is_thorough {
-            self.senders.push(from);
-            self.recent.push_back((self.now.0, from, to, message.clone()));
-            self.recent
-                .drain(..self.recent.len().saturating_sub(RECENT_MESSAGES));
-        }
+        self.senders.push(from);
+        self.recent.push_back((self.now.0, from, to, message.clone()));
+        self.recent
+            .drain(..self.recent.len().saturating_sub(RECENT_MESSAGES));
     }
 }
 
@@ -117,7 +109,6 @@ impl World {
         let mut is_withheld = script.withholds.is_some_and(|withholds| withholds(&output));
         match &output {
             Output::LogEvent(event) => script.log_events.push((id.slot, event.clone())),
-            Output::CreateLog { membership, .. } => script.founded.push(membership.clone()),
             Output::SendNode {
                 message: NodeMessage::Statement(statement),
                 ..
@@ -210,11 +201,11 @@ impl World {
 
     /// Checks that a poll has done all that it could, because the next event may be hours away.
     pub(in crate::simulation::world) fn check_poll_is_complete(&mut self, id: ProcessId) {
-        let is_thorough = self.script.as_ref().is_some_and(|script| script.is_thorough);
+        let is_scripted = self.script.is_some();
         let (now, process) = (Time(self.now), self.machines[id.slot].process_of(id.life));
         if let Some(node) = process
             .map(|process| &mut process.node)
-            .filter(|node| is_thorough && node.next_deadline() > now)
+            .filter(|node| is_scripted && node.next_deadline() > now)
         {
             let (mut further, was_ready) = (Vec::new(), node.status(now).ready);
             node.poll(now, &mut further);

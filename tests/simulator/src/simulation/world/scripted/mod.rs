@@ -1,8 +1,8 @@
-//! The world under the control of a script: a scenario test, or a story (`stories/`).
+//! The world under the control of a script, for the scenario tests.
 //!
 //! Machines, disks, workers and links are those of every run. The script replaces the schedule, the clients and the
 //! operators: nothing happens unless it asks for it. Clocks are exact, and links have fixed delays. A script can lose a
-//! majority or make a second cluster, so the observer, which follows one log, watches no machine. The checks that
+//! majority or make a second cluster, so the observer watches no machine. The checks that
 //! concern a single machine stay on.
 //!
 //! A scenario that fails prints its last messages. With `TRACE=1` it prints every event.
@@ -29,15 +29,15 @@ use raftkv_protocol::{Presence, Request, Response};
 use raftkv_raft::{Raft, RoleName, Time};
 
 pub use self::faults::Results;
-pub use self::files::{DirectoryCopy, Rot};
+pub use self::files::Rot;
 pub use self::hooks::Script;
 use super::World;
+pub use super::copies::DirectoryCopy;
 use super::machine::{Process, Waiting};
 use super::wire::describe;
 use crate::simulation::clock::{Clock, TRUE_RATE_PPM};
 use crate::simulation::plan::{Plan, StorePlan};
 use crate::simulation::schedule::Scenario;
-use crate::simulation::trace::Trace;
 
 /// Time of a message, and of a sync of the log, in microseconds.
 const DELAY_US: u64 = 200;
@@ -89,10 +89,6 @@ impl Cluster {
     #[must_use]
     pub fn new(configs: Vec<NodeConfig>, seed: u64) -> Cluster {
         let out = std::env::var_os("TRACE").map(|_| Box::new(std::io::stdout()) as Box<dyn Write>);
-        Cluster::with_trace(configs, seed, out)
-    }
-
-    pub(crate) fn with_trace(configs: Vec<NodeConfig>, seed: u64, out: Option<Box<dyn Write>>) -> Cluster {
         let mut plan = Plan::healthy(seed);
         (plan.nodes, plan.length_us, plan.gather_us) = (configs.len(), u64::MAX, 0);
         (plan.network.delay_us, plan.network.jitter_us) = (DELAY_US, 0);
@@ -132,10 +128,6 @@ impl Cluster {
             cluster.reconfigure(machine, config);
         }
         cluster
-    }
-
-    pub(crate) fn trace(&mut self) -> &mut Trace {
-        &mut self.world.trace
     }
 
     /// The settings of a machine's next start.

@@ -1,0 +1,177 @@
+//! Which faults may combine? No store survives every combination, so one function decides what the manual promises. An action
+//! that it refuses does not take place, and any other must leave all invariants intact.
+//!
+//! | action | the manual promises to survive it if | page in docs/operations/ |
+//! |---|---|---|
+//! | a node loses its data; the voters change | a majority keeps its data, whichever of the requested changes take effect | repair.md |
+//! | the state of a node is damaged | another member has an intact one | repair.md |
+//! | a node moves | it knows where all members are, and no other node moves | members.md |
+//! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
+//! | a copy or a former machine runs | it is the only copy in use, and the others have stored the last change | members.md |
+//! | a directory is recovered | it is intact | disasters.md |
+//!
+//! Any number of disks may also be lost at once (`Disaster::LoseDisks`). That can cost the quorum, but never safety.
+
+use std::collections::BTreeSet;
+
+use raftkv_protocol::ClusterVersion;
+use raftkv_raft::{Configuration, NodeId};
+
+use super::World;
+use super::copies::{KeptCopy, Provenance};
+use super::machine::{Machine, Process};
+
+/// A change of the voters that can cost a quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Shrinking {
+    /// The member on this machine is removed.
+    Removal(usize),
+    /// Exactly the members on these machines vote.
+    Switch(Vec<usize>),
+}
+
+/// An action that only some states of the cluster survive.
+pub(super) enum Risk<'a> {
+    /// These machines lose their data, or stay away for good.
+    Loss(&'a [usize]),
+    Change(&'a Shrinking),
+    DamagedState(usize),
+    Move(usize),
+    /// The machine restarts from this copy.
+    RollBack(usize, &'a KeptCopy),
+    /// The copy runs on a further machine.
+    SecondProcess(&'a KeptCopy),
+    /// A new cluster is made from the machine's directory, or from a later copy of it.
+    Recovery(usize),
+}
+
+impl World {
+    /// Returns whether the manual promises that the cluster survives this action now.
+    pub(super) fn may_risk(&self, risk: Risk<'_>) -> bool {
+        let is_copy_in_use = self.machines.iter().any(Machine::runs_a_copy);
+        // Older versions lack some of the rules by which nodes notice a copy.
+        let is_only_copy = |copy: &KeptCopy| !is_copy_in_use && copy.version == ClusterVersion::HIGHEST;
+        match risk {
+            Risk::Loss(slots) => self.keeps_quorum(slots, None),
+            Risk::Change(change) => {
+                let is_removal = |change: &Shrinking| matches!(change, Shrinking::Removal(_));
+                let is_second_removal = is_removal(change) && self.asked_changes().any(is_removal);
+                !is_second_removal && self.keeps_quorum(&[], Some(change))
+            }
+            Risk::DamagedState(slot) => {
+                let is_source = |other: &Machine| {
+                    other.slot != slot
+                        && other.process.is_some()
+                        && !other.is_damaged()
+                        && self.is_good_member(other.slot)
+                };
+                !self.machines[slot].is_left_out && self.machines.iter().any(is_source)
+            }
+            Risk::Move(slot) => {
+                let is_unsettled =
+                    |machine: &Machine| machine.is_moving || machine.provenance == Provenance::Copy;
+                !self.machines.iter().any(is_unsettled)
+                    && self
+                        .member_in(slot)
+                        .is_some_and(|member| self.machines[slot].good_identity() == Some(member))
+                    && self.observer.is_formed(slot)
+                    && self.knows_where_all_are(slot)
+            }
+            Risk::RollBack(slot, copy) => {
+                is_only_copy(copy)
+                    && self.observer.is_outlived(&copy.view, true)
+                    && self.keeps_quorum(&[slot], None)
+            }
+            Risk::SecondProcess(copy) => {
+                is_only_copy(copy)
+                    && !copy.view.is_a_quorum()
+                    && !self.machines.iter().any(|machine| machine.is_moving)
+                    && self.observer.is_outlived(&copy.view, false)
+            }
+            Risk::Recovery(slot) => {
+                let machine = &self.machines[slot];
+                machine.has_intact_files() && machine.has_run_with_identity
+                    && !(machine.is_left_out || machine.is_moving || machine.is_given_up)
+                    // The bootstrap entry alone is nothing to recover. That refusal has its own test.
+                    && self.observer.durable_entries(slot) > 1
+            }
+        }
+    }
+
+    /// Returns whether a majority of each configuration that can come about has all data without these machines.
+    fn keeps_quorum(&self, lost: &[usize], change: Option<&Shrinking>) -> bool {
+        let kept = || {
+            self.machines
+                .iter()
+                .filter(|machine| !lost.contains(&machine.slot))
+        };
+        let mut possible = Vec::from_iter(
+            self.observer
+                .configurations_in_force()
+                .iter()
+                .map(|known| (**known).clone()),
+        );
+        if possible.is_empty() {
+            // Each founder is a voter as soon as the cluster exists.
+            let plan = &self.scenario.plan;
+            let spent = kept()
+                .filter(|machine| machine.is_rotten || machine.wipes > 0)
+                .count()
+                + lost.len();
+            return change.is_none() && 2 * spent < plan.bootstrapping_nodes();
+        }
+        let is_on = |slots: &[usize], node: &NodeId| {
+            self.observer.slot_of(*node).is_some_and(|at| slots.contains(&at))
+        };
+        let members = BTreeSet::from_iter(possible.iter().flat_map(Configuration::members));
+        let changes = Vec::from_iter(self.asked_changes().chain(change));
+        for change in &changes {
+            if let Shrinking::Switch(slots) = change {
+                let voters = slots.iter().filter_map(|slot| self.member_in(*slot));
+                possible.push(Configuration::of_voters(voters));
+            }
+        }
+        for change in &changes {
+            if let Shrinking::Removal(slot) = change {
+                let smaller = Vec::from_iter(possible.iter().cloned().map(|mut smaller| {
+                    smaller.voters.retain(|voter| !is_on(&[*slot], voter));
+                    smaller
+                }));
+                possible.extend(smaller);
+            }
+        }
+        let good = BTreeSet::from_iter(kept().filter_map(Machine::good_identity));
+        // A member without a log can get one only through members that have one.
+        let has_log = |node: &NodeId| {
+            self.observer
+                .slot_of(*node)
+                .is_some_and(|slot| self.observer.is_formed(slot))
+        };
+        // A learner that has lost its data may still be promoted, for the progress that it had.
+        let lasts = |known: &Configuration| is_quorum(known, &good, known.learners.difference(&good).count());
+        members.intersection(&good).any(has_log) && possible.iter().all(lasts)
+    }
+
+    /// Returns whether a moving node has durably stored all addresses. Otherwise two nodes that moved could never find each
+    /// other again. Without its own last move, its directory is like an older copy.
+    fn knows_where_all_are(&self, node: usize) -> bool {
+        let machine = &self.machines[node];
+        let is_written = |process: &Process| process.syncing.is_none() && process.writes.is_empty();
+        let Some(known) = &machine.known_members else {
+            return false;
+        };
+        let decided = self.observer.decided_configuration();
+        let are_all = decided.is_some_and(|decided| known.configuration() == **decided);
+        let are_there = self.machines[..self.scenario.plan.nodes].iter().all(|other| {
+            let stored = known.everyone().find(|member| member.identity == other.identity);
+            stored.is_none_or(|member| member.address == other.address)
+        });
+        machine.process.as_ref().is_some_and(is_written) && are_all && are_there
+    }
+}
+
+/// Returns whether these nodes are a majority of each half, with `against` additional votes against them.
+pub(super) fn is_quorum(configuration: &Configuration, these: &BTreeSet<NodeId>, against: usize) -> bool {
+    let mut halves = std::iter::once(&configuration.voters).chain(&configuration.outgoing);
+    halves.all(|half| 2 * half.intersection(these).count() > half.len() + 2 * against)
+}

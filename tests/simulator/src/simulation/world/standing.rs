@@ -1,0 +1,396 @@
+//! Checks of who may take part: when a cluster may be founded (I42), what a copy of a directory may do (I43), and when a node
+//! may or must take itself out (I52). They follow docs/operations/fencing.md.
+//!
+//! Some promises there end when a copy has taken a further step, such as a change of the members. The run then ends too.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftkv_core::data_directory::fence;
+use raftkv_core::internal::{FOUNDING_WAIT, Fence, Output, Replica};
+use raftkv_core::membership::Membership;
+use raftkv_core::replica::WarningKind;
+use raftkv_protocol::internal::{FenceCause, Message, NodeMessage, Occasion};
+use raftkv_protocol::{
+    Address, ClusterVersion, Member, MembershipMessage, MembershipStatus, NodeId, PeerMessage, RaftBody,
+};
+use raftkv_raft::Time;
+use raftkv_raft::simulation::mark;
+
+use super::copies::Provenance;
+use super::disasters::DisasterStep;
+use super::machine::{Machine, node_config};
+use super::{Micros, ProcessId, World};
+use crate::simulation::trace::Traced;
+
+/// Time for which a call certainly holds up a founder.
+const CALL_COUNTS: Duration = Duration::from_secs(4);
+
+/// Length of a history that a snapshot may replace unnoticed (docs/operations/disasters.md).
+const FIRST_MOMENTS_US: Micros = 1_000_000;
+
+/// Time until an operator looks at a new cluster that does not begin.
+const LOOKS_AFTER_US: Micros = 500_000;
+
+/// What a process has learned about other processes.
+#[derive(Debug, Default)]
+pub(super) struct Heard {
+    pub(super) started_at: Time,
+    /// The incarnation in its own announcements.
+    incarnation: Option<u64>,
+    /// Whether its original has answered it.
+    is_known_copy: bool,
+    /// The addresses of processes that have told it that they are copies, and whether they have announced themselves since.
+    /// The reply to an earlier announcement can still be on its way out.
+    copies: BTreeMap<Address, bool>,
+    /// The members that have called it while it had no log, with their last call.
+    callers: BTreeMap<Address, (NodeId, Time)>,
+    /// The first round of heartbeats in which its leader has shown that it has lost acknowledged entries.
+    behind_since: Option<u64>,
+}
+
+impl Heard {
+    fn is_reply_after_the_loss(&self, body: &RaftBody) -> bool {
+        let is_later = |round: u64| self.behind_since.is_some_and(|since| round > since);
+        matches!(body, RaftBody::HeartbeatReply { round, .. } if is_later(*round))
+    }
+}
+
+impl Machine {
+    fn node(&self) -> Option<&Replica> {
+        Some(&self.process.as_ref()?.node)
+    }
+
+    /// The members in the last configuration of its running node.
+    fn members(&self) -> Vec<Member> {
+        self.node()
+            .map(|node| node.status(Time(0)).members)
+            .unwrap_or_default()
+    }
+
+    /// Returns whether its running node has a member with the name and the address of another machine.
+    fn lists(&self, other: &Machine) -> bool {
+        let has_place = |member: &Member| member.name == other.name && member.address == other.address;
+        self.members().iter().any(has_place)
+    }
+
+    fn votes(&self) -> bool {
+        self.node().is_some_and(|node| node.mode().votes)
+    }
+}
+
+impl World {
+    /// Notes a message that a process is about to handle.
+    pub(super) fn note_heard(&mut self, id: ProcessId, message: &Message) {
+        let machine = &mut self.machines[id.slot];
+        let (local, provenance) = (machine.clock.local(self.now), machine.provenance);
+        let Some(process) = machine.process_of(id.life) else {
+            return;
+        };
+        let (node, heard) = (&process.node, &mut process.heard);
+        if let Message::Node(NodeMessage::Statement(statement)) = message
+            && let Occasion::Announces(caller) = &statement.occasion
+            && let Some(has_announced) = heard.copies.get_mut(&caller.address)
+        {
+            *has_announced = true;
+        }
+        match message {
+            Message::Node(NodeMessage::Original { copy, .. }) => {
+                heard.is_known_copy |= heard.incarnation == Some(*copy);
+            }
+            Message::Node(NodeMessage::Copy(copy)) if node.mode().votes => {
+                heard.copies.entry(copy.address.clone()).or_default();
+            }
+            Message::Node(NodeMessage::Statement(statement)) => match &statement.occasion {
+                Occasion::Announces(caller) if node.raft().is_none() => {
+                    heard
+                        .callers
+                        .insert(caller.address.clone(), (caller.identity, local));
+                }
+                Occasion::Announces(_) if provenance == Provenance::Restored => {
+                    if statement.account.term_start.is_some() && !node.mode().votes {
+                        self.arrange_disaster_step(LOOKS_AFTER_US, DisasterStep::Waits(id));
+                    }
+                }
+                _ => {}
+            },
+            Message::Peer(PeerMessage::Raft(message)) if provenance == Provenance::RolledBack => {
+                if let (RaftBody::Heartbeat { commit, round, .. }, Some(raft)) = (&message.body, node.raft())
+                {
+                    let is_from_its_leader = raft.leader().is_some_and(|leader| leader.0 == message.from.0)
+                        && (message.to.0, message.term) == (raft.id().0, raft.term().0);
+                    if is_from_its_leader && *commit > Some(raft.last().index.get()) {
+                        heard.behind_since.get_or_insert(*round);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks a message that a process sends.
+    pub(super) fn check_sent(&mut self, (from, to): (usize, usize), message: &Message) {
+        let is_to_a_copy = self.machines[to].provenance == Provenance::Copy;
+        let receiver = is_to_a_copy.then(|| self.machines[to].address.clone());
+        let Some(heard) = self.machines[from]
+            .process
+            .as_mut()
+            .map(|process| &mut process.heard)
+        else {
+            return;
+        };
+        let what = match message {
+            Message::Node(NodeMessage::Statement(statement)) => {
+                if let Occasion::Announces(presence) = &statement.occasion {
+                    heard.incarnation = Some(presence.incarnation);
+                }
+                return;
+            }
+            Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)))
+                if reply.membership_status == MembershipStatus::Welcome
+                    && receiver.is_some_and(|address| heard.copies.get(&address) == Some(&true)) =>
+            {
+                "welcomes a copy that has run beside its original"
+            }
+            Message::Peer(PeerMessage::Raft(message)) if heard.is_reply_after_the_loss(&message.body) => {
+                "keeps its identity with an older directory, although its leader has shown the loss"
+            }
+            _ => return,
+        };
+        self.observer.violate("I43", Some(from), what.to_owned());
+    }
+
+    /// Checks the part that a node takes after a poll. Returns whether the manual still promises anything.
+    pub(super) fn check_standing(&mut self, id: ProcessId, outputs: &[Output]) -> bool {
+        let machine = &self.machines[id.slot];
+        let Some((process, raft)) = machine
+            .process
+            .as_ref()
+            .and_then(|one| Some((one, one.node.raft()?)))
+        else {
+            return true;
+        };
+        if !machine.is_left_out && machine.fenced_in.is_none() {
+            return true;
+        }
+        let (votes, observer) = (process.node.mode().votes, self.observer.of(id.slot));
+        let mut written = outputs.iter().flat_map(|output| match output {
+            Output::Write(write) => &write.entries[..],
+            _ => &[],
+        });
+        let follows = raft.leader().is_some_and(|leader| leader != raft.id());
+        let installs = outputs
+            .iter()
+            .any(|output| matches!(output, Output::Install { .. }));
+        let verdict = match machine.provenance {
+            _ if votes && machine.fenced_in.is_some() => Err("takes part, although it is fenced"),
+            Provenance::FormerMachine if raft.leader().is_some() => {
+                Err("takes part, although its member has moved")
+            }
+            Provenance::Copy if votes && process.heard.is_known_copy => {
+                Err("takes part, although it has run beside its original")
+            }
+            Provenance::Copy if votes => Ok("a copy that has not reached its original counts as a move"),
+            _ if !observer.is_fork() => return true,
+            _ if follows && !observer.has_committed_here(id.slot) => {
+                Ok("an older copy follows the leader before it has stored a commit of its own")
+            }
+            _ if installs && observer.own_history_us() > FIRST_MOMENTS_US => {
+                Err("lets a snapshot replace its own history")
+            }
+            _ if installs => Ok("a snapshot replaces the first moments of another history"),
+            _ if written.any(|entry| entry.configuration.is_some()) => {
+                Ok("an older copy changes its members, and can look newer")
+            }
+            _ => return true,
+        };
+        match verdict {
+            Ok(limit) => {
+                mark("disasters: a run ended at a limit that the manual states");
+                self.trace
+                    .note(self.now, Some(id.slot), Traced::Settle, [0, 2], || {
+                        limit.to_owned()
+                    });
+            }
+            Err(what) => self.observer.violate("I43", Some(id.slot), what.to_owned()),
+        }
+        self.is_over = true;
+        false
+    }
+
+    /// Checks that a node has a cause for its fence, and stores it.
+    pub(super) fn record_fence(&mut self, id: ProcessId, fence: &Fence) {
+        let machine = &self.machines[id.slot];
+        let has_cause = match fence.cause {
+            FenceCause::Superseded => self.observer.is_superseded(id.slot),
+            FenceCause::Outdated => machine.runs_a_copy(),
+            FenceCause::OtherHistory => self.observer.of(id.slot).is_fork(),
+        };
+        let is_watched = self.script.is_none();
+        if is_watched && !has_cause {
+            let what = format!("is fenced without a cause: {}", fence.explanation);
+            self.observer.violate("I52", Some(id.slot), what);
+        }
+        if self
+            .survives(id, fence::store(&self.machines[id.slot].disk, fence))
+            .is_some()
+            && is_watched
+        {
+            self.machines[id.slot].fenced_in = Some(id.life);
+        }
+    }
+
+    /// Checks a node that creates a log. Returns whether all that it can know of allows a new cluster with these members.
+    pub(super) fn check_founding(&mut self, slot: usize, founders: &Membership) -> bool {
+        let machine = &self.machines[slot];
+        let is_founder = !self.observer.knows(founders.cluster.0);
+        let peers = node_config(&self.scenario.plan, &self.machines, slot)
+            .introduction
+            .peers;
+        if is_founder && founders.members.len() < peers.len() && self.script.is_none() {
+            let what = "founds a cluster without all of its peers".to_owned();
+            self.observer.violate("I42", Some(slot), what);
+        }
+        let Some(process) = machine
+            .process
+            .as_ref()
+            .filter(|_| is_founder && machine.wipes > 0 && self.observer.decided_entries() > 0)
+        else {
+            return false;
+        };
+        let (local, heard) = (machine.clock.local(self.now), &process.heard);
+        let with_log = |identity: NodeId| {
+            let mut others = self.machines.iter().filter(|other| other.slot != slot);
+            others.find(|other| {
+                other.identity == identity && self.observer.of(other.slot).is_formed(other.slot)
+            })
+        };
+        let mut callers = heard
+            .callers
+            .values()
+            .filter(|(_, at)| local.since(*at) < CALL_COUNTS);
+        let mut former = machine.former_members.iter();
+        let is_still_there =
+            |member: &Member| with_log(member.identity).is_some_and(|it| it.address == member.address);
+        let objection = if local.since(heard.started_at) < FOUNDING_WAIT {
+            Some("without listening for one")
+        } else if callers.any(|(caller, _)| with_log(*caller).is_some_and(|caller| caller.lists(machine))) {
+            Some("although a member of another one calls it")
+        } else {
+            former
+                .any(is_still_there)
+                .then_some("although a member of its former directory has one")
+        };
+        if let Some(objection) = objection.filter(|_| self.script.is_none()) {
+            self.observer
+                .violate("I42", Some(slot), format!("founds a cluster {objection}"));
+        }
+        founders.members.len() == peers.len().max(1)
+    }
+
+    /// Returns the machines outside of the chosen cluster, which it must meet in the final phase. An operator stops a copy
+    /// that has not reached its original, because the two can suspend each other.
+    pub(super) fn bystanders(&mut self) -> Vec<usize> {
+        let is_unknown_copy = |machine: &Machine| {
+            let is_known = machine
+                .process
+                .as_ref()
+                .is_some_and(|process| process.heard.is_known_copy);
+            machine.provenance == Provenance::Copy && !is_known
+        };
+        if let Some(copy) = self.machines.iter().position(is_unknown_copy) {
+            self.switch_off(copy);
+        }
+        let left_out = self
+            .machines
+            .iter()
+            .filter(|machine| machine.is_left_out && !machine.is_given_up);
+        left_out.map(|machine| machine.slot).collect()
+    }
+
+    /// Returns a rule that a healed machine outside of the cluster, or a member beside it, has yet to follow.
+    pub(super) fn unmet_rule(&self, core: &[usize]) -> Option<(&'static str, String)> {
+        let is_whole = |machine: &Machine| {
+            machine
+                .process
+                .as_ref()
+                .is_none_or(|process| process.hang.is_none())
+        };
+        let others = self
+            .machines
+            .iter()
+            .filter(|other| other.is_left_out && !other.is_given_up);
+        let mut pairs = others.filter(|other| is_whole(other)).flat_map(|other| {
+            let is_linked = move |slot: &&usize| {
+                !(self.network.is_cut(**slot, other.slot) || self.network.is_cut(other.slot, **slot))
+            };
+            core.iter()
+                .filter(is_linked)
+                .map(move |slot| (other, &self.machines[*slot]))
+        });
+        pairs.find_map(|(other, member)| {
+            let (invariant, what) = self.unmet_between(other, member)?;
+            let what = format!(
+                "node{} {what} node{} of the healed core",
+                other.slot + 1,
+                member.slot + 1
+            );
+            Some((invariant, what))
+        })
+    }
+
+    fn unmet_between(&self, other: &Machine, member: &Machine) -> Option<(&'static str, &'static str)> {
+        if other.process.is_none() && other.has_intact_files() {
+            return Some(("I20", "does not start beside"));
+        }
+        // Older versions lack some of the rules.
+        let is_present = |machine: &Machine| {
+            let version = machine.node().and_then(|node| node.info().cluster_version);
+            machine.votes() && version == Some(ClusterVersion::HIGHEST)
+        };
+        // A node with nothing but the bootstrap entry has never served.
+        let has_data = self.observer.of(other.slot).durable_entries(other.slot) > 1;
+        if !(has_data && is_present(other) && is_present(member)) || member.is_left_out {
+            return None;
+        }
+        let warns = |machine: &Machine| {
+            let warnings = machine
+                .node()
+                .map(|node| node.warnings(machine.clock.local(self.now)));
+            warnings
+                .iter()
+                .flatten()
+                .any(|warning| warning.kind == WarningKind::OtherCluster)
+        };
+        let is_its_member = |it: &Member| it.identity == other.identity;
+        let is_at_a_known_address = other.members().iter().any(|it| it.address == member.address);
+        let is_lone_founder =
+            other.provenance == Provenance::Own && self.observer.of(other.slot).is_lone_founder();
+        match other.provenance {
+            _ if self.observer.is_superseded_by_chosen(other.slot) => {
+                is_at_a_known_address.then_some(("I42", "is not fenced by its successor at"))
+            }
+            Provenance::FormerMachine if self.observer.is_chosen(other.slot) => other
+                .lists(member)
+                .then_some(("I43", "has moved, and is not fenced by")),
+            Provenance::RolledBack => {
+                let is_called = member.members().iter().any(is_its_member);
+                is_called.then_some(("I43", "is an older copy, and is not fenced by"))
+            }
+            _ if is_lone_founder && member.lists(other) => {
+                Some(("I42", "is a lone founder, and serves beside"))
+            }
+            _ if member.lists(other) && !warns(other) => Some(("I42", "does not warn of the cluster of")),
+            _ if other.lists(member) && !warns(member) => Some(("I42", "causes no warning at")),
+            _ => None,
+        }
+    }
+
+    /// Returns the additional time that the cluster may need after its disasters.
+    pub(super) fn aftermath_us(&self) -> Micros {
+        // A member hears out a late message of the old leader or of a copy, which a link can repeat for ten seconds.
+        let has_second_processes =
+            self.disasters.has_run_a_copy || self.machines.iter().any(|one| one.is_left_out);
+        20_000_000 * Micros::from(self.disasters.has_replaced || has_second_processes)
+    }
+}
