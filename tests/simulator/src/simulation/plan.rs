@@ -14,6 +14,7 @@ use super::fault::FaultKind;
 use super::floods::FloodPlan;
 use super::jobs::JobPlan;
 use super::operators::OperatorPlan;
+use super::schedule::NodeSet;
 use super::tenants::TenantPlan;
 
 /// Time by which the first election of a calm run must be over, in microseconds.
@@ -51,15 +52,23 @@ pub struct RaftPlan {
     /// Clock drift that leader leases allow for; `None`: leases are disabled.
     #[serde(default)]
     pub lease_drift_ppm: Option<u32>,
+    /// The machines with twice this election timeout, as while an operator changes the setting on one after the other.
+    #[serde(default)]
+    pub doubled_timeouts: NodeSet,
 }
 
 impl RaftPlan {
-    /// Returns the configuration of the consensus core.
+    /// Returns the configuration of the consensus core of a machine.
     #[must_use]
-    pub fn config(&self) -> raftkv_raft::Config {
+    pub fn config(&self, slot: usize) -> raftkv_raft::Config {
+        let factor = if self.doubled_timeouts.contains(slot) {
+            2
+        } else {
+            1
+        };
         raftkv_raft::Config {
             heartbeat_interval: Duration::from_micros(self.heartbeat_interval_us),
-            election_timeout: Duration::from_micros(self.election_timeout_us),
+            election_timeout: Duration::from_micros(factor * self.election_timeout_us),
             least_election_timeout: Duration::from_micros(self.election_timeout_us),
             commit_notice_delay: raftkv_raft::Config::default().commit_notice_delay,
             reset_campaign_jitter: Duration::from_micros(self.reset_campaign_jitter_us),
@@ -453,9 +462,9 @@ pub struct Swept {
     /// End of the range. Boundaries from here on do not count.
     pub until_us: u64,
     /// Machines that must be the voters in the end, wherever the crash was.
-    pub voters: super::schedule::NodeSet,
+    pub voters: NodeSet,
     /// Likewise for the learners.
-    pub learners: super::schedule::NodeSet,
+    pub learners: NodeSet,
     /// The machine that must lead then, if any.
     pub leader: Option<usize>,
 }
@@ -511,6 +520,7 @@ impl Plan {
                 max_apply_bytes: 4 << 20,
                 max_pending_reads: 4096,
                 lease_drift_ppm: None,
+                doubled_timeouts: NodeSet::default(),
             },
             max_pending_requests: 4096,
             leader_wait_us: 1_000_000,

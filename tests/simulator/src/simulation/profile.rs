@@ -69,6 +69,7 @@ pub(super) enum Part {
     Strikes,
     Tenants,
     TimedFlood,
+    UnequalTimeouts,
     Upgrades,
     Users,
     Visitors,

@@ -14,7 +14,7 @@ use super::strikes::Strike;
 use super::tenants::Call;
 
 /// Set of nodes by slot, as a bit mask.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSet(pub u8);
 
 impl NodeSet {

@@ -13,7 +13,7 @@ use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
-use super::schedule::{Action, Asked, Scenario, Step};
+use super::schedule::{Action, Asked, NodeSet, Scenario, Step};
 use super::stalls::draw_stalls;
 use super::strikes::draw_strikes;
 use super::tenants;
@@ -149,6 +149,12 @@ fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
     if plan.workload.holds_connections {
         // A node must be able to lose its leader for so long within a short fault.
         plan.leader_wait_us = extras.u64(1..=4) * plan.raft.election_timeout_us;
+    }
+    if profile.has(
+        Part::UnequalTimeouts,
+        extras.u32(..6) == 0 && plan.ending != Ending::Calm,
+    ) {
+        plan.raft.doubled_timeouts = NodeSet(extras.u8(..));
     }
     // Visitors have the rights that tenants give them.
     if profile.has(Part::Visitors, plan.tenants.changes_users) {

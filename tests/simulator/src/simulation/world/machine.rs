@@ -450,7 +450,7 @@ pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> Nod
             heard: Vec::new(),
             formed: None,
         },
-        raft: plan.raft.config(),
+        raft: plan.raft.config(slot),
         limits: Limits::default(),
         max_pending_requests: plan.max_pending_requests,
         page_readers: 4,

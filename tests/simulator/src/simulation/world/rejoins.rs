@@ -78,7 +78,7 @@ impl World {
         let progress = process.node.raft().and_then(|raft| raft.progress(member));
         let silent =
             progress.and_then(|progress| Some(leader.clock.local(self.now).since(progress.last_heard?)));
-        let is_heard = silent.is_some_and(|silent| silent < plan.raft.config().election_timeout / 2);
+        let is_heard = silent.is_some_and(|silent| silent < plan.raft.config(0).least_election_timeout / 2);
         let request = RejoinMessage::Request {
             introduction: Box::new(Introduction {
                 identity: IMPOSTOR,
