@@ -407,6 +407,10 @@ impl AsyncRead for NotedStream {
             if received == 0 {
                 return Poll::Ready(Ok(()));
             }
+            if gate::is_given_up(&buffer.filled()[before..], &**self.stream.get_ref()) {
+                buffer.set_filled(before);
+                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            }
             let usable = self.filter.pass(&buffer.filled()[before..]);
             buffer.set_filled(before + usable);
             if self.filter.is_http2() {

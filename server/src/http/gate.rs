@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use super::tls::Transport;
 use crate::internal::Handshake;
 use crate::runtime::{NodeHandle, SharedGate, Stop, Visit};
+use crate::system;
 
 /// The first bytes of HTTP/2 (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI ";
@@ -142,6 +143,13 @@ impl Transport for ReadEarly {
 pub(super) async fn waits_for_leader(node: NodeHandle) {
     node.state().leader_missing().await;
     tokio::time::sleep(LOCAL_ANSWER).await;
+}
+
+/// Returns whether these bytes begin a call of etcd's gateway that its client has given up before the node could read it, for
+/// example because the process was paused (R161). `nc -N` differs from such a client: it shuts down its side without waiting.
+pub(super) fn is_given_up(received: &[u8], stream: &dyn Transport) -> bool {
+    let has_left = |tcp| system::has_left_after(tcp, LOCAL_ANSWER);
+    received.starts_with(b"POST /v3") && stream.tcp().is_some_and(has_left)
 }
 
 /// Returns whether a request waits while the node is about to serve. Those about the node itself never do.

@@ -1,7 +1,7 @@
 //! A node that merely lacks a leader treats the clients of the etcd API as etcd does.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -251,6 +251,28 @@ fn a_write_whose_client_has_given_up_is_never_applied() {
         let keys = Vec::from_iter(etcd.range(filled()).await.kvs.into_iter().map(|kv| kv.key));
         assert_eq!(keys, ["k kept"]);
     });
+}
+
+#[test]
+fn a_paused_node_drops_the_calls_of_the_gateway_that_were_given_up_meanwhile() {
+    let mut cluster = start_nodes(1);
+    assert_eq!(cluster.set(0, "k", "first").status, 200);
+    cluster.node_mut(0).pause();
+    let given_up = begin_json(&cluster, 0, "/v3/kv/put", r#"{"key":"aw=="}"#);
+    // This client behaves like `nc -N`.
+    let mut waiting = begin_json(&cluster, 0, "/v3/kv/put", r#"{"key":"b3RoZXI="}"#);
+    waiting.get_ref().shutdown(Shutdown::Write).unwrap();
+    let client_timeout = Some(Duration::from_millis(300));
+    given_up.get_ref().set_read_timeout(client_timeout).unwrap();
+    given_up.get_ref().peek(&mut [0]).unwrap_err();
+    // The node sees the same as after a close, and the test still learns when it has dealt with the call.
+    given_up.get_ref().shutdown(Shutdown::Write).unwrap();
+    given_up.get_ref().set_read_timeout(Some(PATIENCE)).unwrap();
+
+    cluster.node_mut(0).resume();
+    assert!(next_json(&mut waiting).contains("revision"));
+    assert_eq!(given_up.lines().map_while(Result::ok).count(), 0);
+    assert_eq!(cluster.get(0, "k").body["value"], "first");
 }
 
 /// After a power cut, the first node lets calls wait for the others. Behind a firewall, it gets no share of the calls.
