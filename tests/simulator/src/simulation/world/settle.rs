@@ -62,7 +62,7 @@ impl World {
         // Writes held by a stalled disk complete at the scheduled end of the stall.
         let hanging = self.hanging();
         let bystanders = self.bystanders();
-        let healed = [&core[..], &hanging, &bystanders].concat();
+        let healed = [&core[..], &hanging, &bystanders, &self.running_after_removal()].concat();
         let stalls = healed.iter().map(|&slot| self.machines[slot].stalled_until);
         let until = stalls.max().unwrap_or(0).max(self.now) + self.rest_bound();
         let heals = matches!(ending, Ending::Settled | Ending::Whole);
@@ -307,6 +307,7 @@ impl World {
         let unrest = self.unrest(&core).map(|what| ("I20", what));
         let unrest = unrest.or_else(|| {
             self.unmet_rule(&core)
+                .or_else(|| self.serves_after_removal(&core))
                 .filter(|_| !self.is_led_from_outside(&core))
         });
         let rests_since = self.settling.as_ref().and_then(|settling| settling.rests_since);
@@ -466,7 +467,7 @@ impl World {
 
     /// Returns whether a machine is a member in the latest committed configuration. Until a cluster exists,
     /// all machines count as members.
-    fn is_member(&self, slot: usize) -> bool {
+    pub(super) fn is_member(&self, slot: usize) -> bool {
         let identity = NodeId(self.machines[slot].identity.0);
         let decided = self.observer.decided_configuration();
         decided.is_none_or(|configuration| configuration.is_member(identity))

@@ -308,6 +308,40 @@ impl World {
         left_out.map(|machine| machine.slot).collect()
     }
 
+    /// Returns the machines whose nodes still run, although their members have been removed.
+    pub(super) fn running_after_removal(&self) -> Vec<usize> {
+        let has_log = |machine: &&Machine| machine.node().is_some_and(|node| node.raft().is_some());
+        let running = self
+            .machines
+            .iter()
+            .filter(has_log)
+            .filter(|machine| !machine.is_left_out);
+        running
+            .map(|machine| machine.slot)
+            .filter(|slot| !self.is_member(*slot))
+            .collect()
+    }
+
+    /// Returns a complaint if a removed node reaches a member, and still takes clients. Its stale reads would get ever older.
+    pub(super) fn serves_after_removal(&self, core: &[usize]) -> Option<(&'static str, String)> {
+        let reaches = |slot: usize, member: usize| {
+            self.is_member(member)
+                && self.machines[slot].lists(&self.machines[member])
+                && !(self.network.is_cut(slot, member) || self.network.is_cut(member, slot))
+        };
+        let serves = |slot: &usize| {
+            self.machines[*slot]
+                .node()
+                .is_some_and(|node| node.gate().admits_clients())
+                && core.iter().any(|member| reaches(*slot, *member))
+        };
+        let slot = self.running_after_removal().into_iter().find(serves)?;
+        Some((
+            "R63",
+            format!("node{} has been removed, and still takes clients", slot + 1),
+        ))
+    }
+
     /// Returns a rule that a healed machine outside of the cluster, or a member beside it, has yet to follow.
     pub(super) fn unmet_rule(&self, core: &[usize]) -> Option<(&'static str, String)> {
         let is_whole = |machine: &Machine| {
