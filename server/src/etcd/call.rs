@@ -3,6 +3,7 @@
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, Request, header};
 use axum::response::Response;
@@ -183,10 +184,18 @@ impl Call {
             ),
         )
         .await;
+        if self.session.requires_leader && self.ending.is_renewing {
+            let leader = self.session.service.node.state().leader_after(None);
+            let _ = Box::pin(tokio::time::timeout(REOPENING_PAUSE, leader)).await;
+        }
         let responses = requests.map(|requests| handler(self.session.clone(), requests));
         begin_stream(self.session, self.reply, self.ending, responses).await
     }
 }
+
+/// Time for which a new stream of renewals waits at a node without a leader. Go's client opens the next one 0.5 s after each
+/// refusal, so it would otherwise do that twice a second for the whole outage.
+const REOPENING_PAUSE: Duration = Duration::from_secs(1);
 
 /// As in etcd, a call without `hasleader` waits for a leader until its time-out. A snapshot does not, because it can do
 /// without one. Nor does a change of the members, which cannot be cancelled.

@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use raftkv_etcd::{Code, Status};
 use tokio::time::Instant;
 
-use super::errors;
+use super::errors::{self, DEADLINE_EXCEEDED};
 use super::reply::Encoding;
 use super::session::Session;
 
@@ -17,8 +17,6 @@ pub(super) const RIGHTS_CHANGED: Status = Status::fixed(
     Code::Unavailable,
     "raftkv: the permissions of this client have changed",
 );
-
-const DEADLINE_EXCEEDED: Status = Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
 
 /// Time that a stream of watches stays open for their last progress, when the node sends it away (R163).
 const LAST_PROGRESS: Duration = Duration::from_millis(100);
@@ -35,6 +33,8 @@ pub(super) struct Ending {
     /// The call can wait for ever, so a stop does not wait for it.
     pub(super) is_endless: bool,
     is_watch: bool,
+    /// The call is a gRPC stream of renewals.
+    pub(super) is_renewing: bool,
     encoding: Encoding,
 }
 
@@ -58,6 +58,7 @@ impl Ending {
             deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
             is_endless,
             is_watch: method == "Watch",
+            is_renewing: is_endless && method == "LeaseKeepAlive",
             encoding,
         }
     }

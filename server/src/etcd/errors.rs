@@ -96,9 +96,14 @@ pub(super) fn is_too_large(status: &Status) -> bool {
     status.message.starts_with(&*TOO_LARGE.message)
 }
 
+/// The end of a call at its client's deadline, and of a write that no leader has got. Go's client repeats even a write after this
+/// error, if its own deadline has not passed. So a write whose outcome is unknown gets [`TIMED_OUT`] at the node's time-out.
+pub(super) const DEADLINE_EXCEEDED: Status =
+    Status::fixed(Code::DeadlineExceeded, "context deadline exceeded");
+
 /// Returns whether the same request can succeed later on this node.
 pub(super) fn is_transient(status: &Status) -> bool {
-    [NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS].contains(status)
+    [NO_LEADER, TIMED_OUT, DEADLINE_EXCEEDED, TOO_MANY_REQUESTS].contains(status)
 }
 
 /// Creates an error that etcd does not have.

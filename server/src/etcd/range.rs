@@ -311,7 +311,7 @@ impl Pages {
 
 /// Reads a page. It waits for a missing leader without its permits, which serializable reads need meanwhile.
 async fn read_page(service: &Service, request: native::RangeRequest) -> Result<(Header, RangePage)> {
-    let (deadline, impatient) = (Instant::now() + service.timeout(), service.impatient());
+    let (deadline, impatient) = (Instant::now() + service.read_timeout(), service.impatient());
     loop {
         match read_page_in_turn(&impatient, request.clone()).await {
             Err(status) if status == errors::NO_LEADER && service.is_patient() => {

@@ -46,6 +46,10 @@ const CONCURRENT_SNAPSHOTS: usize = 2;
 /// Pause before a failed request is repeated.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// Time-out of a patient call of the gateway at a node that is starting. A starting etcd lets such calls wait, and gRPC calls
+/// wait in their handshake (R162).
+const WAIT_FOR_START: Duration = Duration::from_secs(60);
+
 /// Limits and properties of the port.
 #[derive(Debug)]
 pub(crate) struct Settings {
@@ -155,10 +159,33 @@ impl Service {
 
     /// Time limit for the next request of the call.
     pub(super) fn timeout(&self) -> Duration {
+        self.timeout_after(Duration::ZERO)
+    }
+
+    /// Time limit for a read of keys. Without a leader, etcd tries reads in rounds of one time-out, and a new read joins the
+    /// next round. Clients repeat a read that times out, so an earlier failure would cause more retries than with etcd.
+    pub(super) fn read_timeout(&self) -> Duration {
+        let round = self.settings.request_timeout;
+        let missing = self
+            .node
+            .state()
+            .leader_missing_since()
+            .filter(|_| self.is_patient());
+        let passed = missing.and_then(|since| since.elapsed().as_nanos().checked_rem(round.as_nanos()));
+        self.timeout_after(passed.map_or(Duration::ZERO, |passed| {
+            round - Duration::from_nanos(u64::try_from(passed).unwrap_or(0))
+        }))
+    }
+
+    fn timeout_after(&self, delay: Duration) -> Duration {
         let left = self
             .deadline
             .map(|deadline| deadline.saturating_duration_since(Instant::now()));
-        left.unwrap_or(Duration::MAX).min(self.settings.request_timeout)
+        let mut limit = self.settings.request_timeout.saturating_add(delay);
+        if self.node.state().gate.is_starting() && self.is_patient() {
+            limit = limit.max(WAIT_FOR_START);
+        }
+        left.unwrap_or(Duration::MAX).min(limit)
     }
 
     /// The owner of the shares that calls take.
@@ -170,7 +197,11 @@ impl Service {
     pub(super) fn ask(&self, request: impl Into<Admitted>) -> impl Future<Output = Result<(Header, Answer)>> {
         let request = request.into();
         let kind = RequestKind::of(request.last_request());
-        self.node.call(request, self.timeout()).map(move |response| {
+        let timeout = match request.last_request() {
+            Request::Get { .. } => self.read_timeout(),
+            _ => self.timeout(),
+        };
+        self.node.call(request, timeout).map(move |response| {
             let translate = |failure| self.status_of(kind, failure);
             let response = response.inspect_err(|failure| self.note_refused(kind, failure.code));
             let response = response.map_err(translate)?;
@@ -183,7 +214,10 @@ impl Service {
         let is_write = matches!(kind, RequestKind::Write);
         match failure.code {
             // In etcd, only a call with `hasleader` learns why it has failed.
-            ErrorCode::NoLeader | ErrorCode::NotLeader if self.is_patient() => errors::TIMED_OUT,
+            ErrorCode::NoLeader | ErrorCode::NotLeader if self.is_patient() => match is_write {
+                true => errors::DEADLINE_EXCEEDED,
+                false => errors::TIMED_OUT,
+            },
             // The node serves, so the cluster holds its writes, as during an import.
             ErrorCode::NotServing
                 if is_write
@@ -557,9 +591,19 @@ impl Session {
     }
 
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
-        let outcome = match self.needs {
-            Some(_) => Box::pin(self.write_across_changes(command)).await,
-            None => self.ask(self.request(command)?).await,
+        let deadline = Instant::now() + self.service.timeout();
+        let outcome = loop {
+            let outcome = match self.needs {
+                Some(_) => Box::pin(self.write_across_changes(command)).await,
+                None => self.ask(self.request(command)?).await,
+            };
+            // A leader that wakes from a pause puts the waiting writes into its log, and then learns that its successor has
+            // overwritten them. Such a write was not applied, so a patient one goes to the new leader.
+            let is_unapplied = matches!(&outcome, Err(status) if *status == errors::DEADLINE_EXCEEDED);
+            if !is_unapplied || Instant::now() + RETRY_PAUSE >= deadline {
+                break outcome;
+            }
+            Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
         };
         match outcome {
             Err(status) if status == errors::PERMISSION_DENIED => {}

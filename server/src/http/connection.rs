@@ -138,7 +138,7 @@ async fn serve(
     let is_displaced = {
         let sent_away = async {
             match &visit {
-                Some(visit) => visit.sent_away().await,
+                Some(visit) => visit.sent_away(|| activity.is_multiplexed()).await,
                 None => pending().await,
             }
         };

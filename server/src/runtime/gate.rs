@@ -68,6 +68,11 @@ impl SharedGate {
         }
     }
 
+    /// Returns whether the node is sound, but has not caught up since its start.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.handshake() == Handshake::Wait && self.get().admits_clients()
+    }
+
     /// What becomes of a new gRPC connection.
     pub(crate) fn handshake(&self) -> Handshake {
         match self.is_open.load(Ordering::Acquire) {
@@ -132,12 +137,17 @@ impl Visit {
         }
     }
 
-    /// Waits until the gate closes behind this connection.
-    pub(crate) async fn sent_away(&self) {
-        let mut position = self.gate.position.subscribe();
-        let _ = position
-            .wait_for(|position| position.closings != self.closings)
-            .await;
+    /// Waits until the gate closes behind this connection. One of HTTP/2 stays at a node that only lacks a leader. GOAWAY
+    /// would fail the next calls of Rust's gRPC client, and if no node has a leader, a balancer accepts no new connection.
+    pub(crate) async fn sent_away(&self, is_http2: impl Fn() -> bool) {
+        let (mut position, mut seen) = (self.gate.position.subscribe(), self.closings);
+        loop {
+            let closed = position.wait_for(|position| position.closings != seen).await;
+            match closed.map(|position| *position) {
+                Ok(now) if now.gate.admits_clients() && is_http2() => seen = now.closings,
+                _ => return,
+            }
+        }
     }
 }
 
@@ -155,7 +165,7 @@ mod tests {
     }
 
     fn is_sent_away(visit: &Visit) -> bool {
-        visit.sent_away().now_or_never().is_some()
+        visit.sent_away(|| false).now_or_never().is_some()
     }
 
     #[test]

@@ -189,6 +189,14 @@ impl NodeState {
         }
     }
 
+    /// The time since which the leader is missing.
+    pub(crate) fn leader_missing_since(&self) -> Option<Instant> {
+        match *self.leader.borrow() {
+            Leader::Missing { since, .. } => Some(since),
+            Leader::Unreported | Leader::Known(_) => None,
+        }
+    }
+
     /// Waits until no leader is known.
     pub(crate) async fn leader_missing(&self) {
         let _ = self

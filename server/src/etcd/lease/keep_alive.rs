@@ -211,7 +211,7 @@ async fn write_renewal(session: &Session, renewal: &Command<'_>) -> Result<(Head
     check_rate_0(session, renewal)?;
     let service = &session.service;
     let state = service.node.state();
-    let deadline = Instant::now() + service.settings.request_timeout;
+    let deadline = Instant::now() + service.timeout();
     let is_absent =
         || state.leader_term().is_none() && state.leader_absent(Absence::Short).now_or_never().is_some();
     loop {

@@ -130,10 +130,9 @@ fn hasleader_outlasts_an_election_and_fails_at_once_after_a_longer_absence() {
                 "etcdserver: no leader"
             );
         }
-        // The streams end by a timer of their own, which can precede the GOAWAY for all open connections.
+        // The streams end by a timer of their own, which can precede that of the calls.
         let survivor = cluster.node_mut((leader + 1) % 3);
         survivor.log_until("this node cannot serve");
-        let etcd = Etcd::of(&cluster, (leader + 1) % 3).await.requiring_leader();
         // Each call would take 2.5 s if it waited for an election.
         let calls = async {
             for method in ["KV/Range", "KV/Put", "KV/DeleteRange"].repeat(3) {

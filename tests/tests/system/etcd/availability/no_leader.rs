@@ -18,15 +18,17 @@ const LONG: &str = "600000";
 /// Waits until the node has had no leader for longer than an election.
 pub(super) fn wait_until_leaderless(cluster: &Cluster, node: usize) {
     eventually("the node gives up on its leader", || {
-        cluster.node(node).output().contains("this node cannot serve")
+        // A slow start can have logged the same line.
+        let status = cluster.node(node).http().post("/v3/maintenance/status", b"{}");
+        status.is_ok_and(|status| status.body["leader"].is_null())
+            && cluster.node(node).output().contains("this node cannot serve")
     });
 }
 
-/// Cuts a node off. Returns a new client, because the open connections get GOAWAY.
-async fn cut_off(cluster: &Cluster, node: usize) -> Etcd {
+/// Cuts a node off, and waits for the effect.
+fn cut_off(cluster: &Cluster, node: usize) {
     cluster.network().isolate(node);
     wait_until_leaderless(cluster, node);
-    Etcd::of(cluster, node).await
 }
 
 /// Sends a call of the gateway, and returns its connection.
@@ -99,7 +101,8 @@ fn watches_renewals_and_calls_outlast_a_partition() {
             .await
             .unwrap();
 
-        let etcd = cut_off(&cluster, follower).await;
+        // The connection gets no GOAWAY, which would fail the next calls of Rust's `etcd-client`, and those of this test.
+        cut_off(&cluster, follower);
         healthy.put("k", "v").await;
         renewals.send(&Lease { id }).unwrap();
         let heal = async {
@@ -178,6 +181,7 @@ fn only_a_watch_that_requires_a_leader_ends_or_is_refused() {
 #[test]
 fn a_call_times_out_after_five_seconds_and_two_election_timeouts() {
     let mut cluster = start_nodes_with(2, &["--election-timeout-ms", "500"]);
+    let killed = Instant::now();
     cluster.node_mut(1).kill9();
     wait_until_leaderless(&cluster, 0);
     block_on(async {
@@ -187,13 +191,11 @@ fn a_call_times_out_after_five_seconds_and_two_election_timeouts() {
                 request_put: put_request("k")
             })]
         });
-        let assert_times_out = async |call: &mut (dyn Future<Output = Result<Done, Status>> + Unpin)| {
+        let assert_times_out = async |call: &mut (dyn Future<Output = Result<Done, Status>> + Unpin),
+                                      expected: (Code, &str)| {
             let begun = Instant::now();
             let status = in_time(call).await.unwrap_err();
-            assert_eq!(
-                (status.code, &*status.message),
-                (Code::Unavailable, "etcdserver: request timed out")
-            );
+            assert_eq!((status.code, &*status.message), expected);
             assert!(begun.elapsed() >= Duration::from_secs(6), "{:?}", begun.elapsed());
         };
         let mut put = Box::pin(etcd.call("KV/Put", put_request("k")));
@@ -201,12 +203,25 @@ fn a_call_times_out_after_five_seconds_and_two_election_timeouts() {
         let mut txn = Box::pin(etcd.call("KV/Txn", txn));
         let mut listing = Box::pin(etcd.call("KV/Range", filled()));
         let mut renewal = Box::pin(async { Ok(etcd.keep_alive(1).await.next().await?.unwrap()) });
+        // Go's client repeats a write only after the first of these errors.
+        let never_proposed = (Code::DeadlineExceeded, "context deadline exceeded");
+        let timed_out = (Code::Unavailable, "etcdserver: request timed out");
+        // As in etcd, a read waits for the end of the present round of one time-out, and then for a whole one.
+        let two_rounds = Duration::from_secs(12);
+        let mut read = Box::pin(etcd.call("KV/Range", message!(RangeRequest { key: "k" })));
         tokio::join!(
-            assert_times_out(&mut put),
-            assert_times_out(&mut delete),
-            assert_times_out(&mut txn),
-            assert_times_out(&mut listing),
-            assert_times_out(&mut renewal),
+            assert_times_out(&mut put, never_proposed),
+            assert_times_out(&mut delete, never_proposed),
+            assert_times_out(&mut txn, never_proposed),
+            async {
+                assert_times_out(&mut listing, timed_out).await;
+                assert!(killed.elapsed() >= two_rounds);
+            },
+            async {
+                assert_times_out(&mut read, timed_out).await;
+                assert!(killed.elapsed() >= two_rounds);
+            },
+            assert_times_out(&mut renewal, timed_out),
         );
     });
     // Our own clients try another node.
@@ -220,7 +235,8 @@ fn a_call_times_out_after_five_seconds_and_two_election_timeouts() {
 fn a_write_whose_client_has_given_up_is_never_applied() {
     let (cluster, _, follower) = start_with_proxies(LONG);
     block_on(async {
-        let etcd = cut_off(&cluster, follower).await;
+        cut_off(&cluster, follower);
+        let etcd = Etcd::of(&cluster, follower).await;
         // This client does not cancel its call at the deadline.
         let late = in_time(
             etcd.with_deadline("200m")
@@ -275,6 +291,28 @@ fn a_paused_node_drops_the_calls_of_the_gateway_that_were_given_up_meanwhile() {
     assert_eq!(cluster.get(0, "k").body["value"], "first");
 }
 
+#[test]
+fn a_write_that_a_former_leader_has_lost_goes_to_the_new_one() {
+    let (cluster, leader, follower) = start_with_proxies(LONG);
+    block_on(async {
+        let (old, other) = (
+            Etcd::of(&cluster, leader).await,
+            Etcd::of(&cluster, follower).await,
+        );
+        old.put("other", "").await;
+        cluster.network().isolate(leader);
+        let overwrite = async {
+            // A read, unlike a write, cannot get lost on its way to the old leader.
+            while other.call::<Done>("KV/Range", filled()).await.is_err() {}
+            other.put("other", "").await;
+            cluster.network().heal();
+        };
+        tokio::join!(biased; in_time(old.put("k", "v")), in_time(overwrite));
+        let kvs = other.range(filled()).await.kvs;
+        assert_eq!(Vec::from_iter(kvs.iter().map(|kv| kv.version)), [1]);
+    });
+}
+
 /// After a power cut, the first node lets calls wait for the others. Behind a firewall, it gets no share of the calls.
 #[test]
 fn a_restarted_node_leaves_handshakes_open_and_unanswered_until_it_has_caught_up() {
@@ -299,6 +337,59 @@ fn a_restarted_node_leaves_handshakes_open_and_unanswered_until_it_has_caught_up
         cluster.node_mut(1).start();
         assert_ne!(in_time(status).await.unwrap().leader, 0);
         assert_eq!(etcd.range(filled()).await.count, 1);
+    });
+}
+
+/// A starting etcd lets the calls of `etcd3gw` wait, for longer than its time-out.
+#[test]
+fn calls_of_the_gateway_wait_for_the_end_of_a_start() {
+    let mut cluster = start_nodes_with(2, &["--request-timeout-ms", "1000"]);
+    assert_eq!(cluster.set(0, "k", "v").status, 200);
+    cluster.kill9_all();
+    cluster.node_mut(0).start();
+    wait_until_leaderless(&cluster, 0);
+    let mut calls = [
+        ("kv/put", r#"{"key":"aw=="}"#),
+        ("kv/range", r#"{"key":"aw=="}"#),
+        ("lease/keepalive", r#"{"ID":1}"#),
+    ]
+    .map(|(path, body)| begin_json(&cluster, 0, &format!("/v3/{path}"), body));
+    // The start lasts for twice their time-out.
+    block_on(async {
+        let handshake = Etcd::of(&cluster, 0).await;
+        let status = handshake.call::<Done>("Maintenance/Status", Empty {});
+        tokio::time::timeout(Duration::from_secs(2), status)
+            .await
+            .unwrap_err();
+    });
+    cluster.node_mut(1).start();
+    for call in &mut calls {
+        let mut status = String::new();
+        call.read_line(&mut status).unwrap();
+        assert!(status.contains(" 200 "), "{status}");
+    }
+    assert!(next_json(&mut calls[2]).starts_with(r#"{"result""#));
+}
+
+/// Go's client opens its stream of renewals again 0.5 s after each refusal.
+#[test]
+fn a_new_stream_of_renewals_waits_a_second_before_it_is_refused() {
+    let mut cluster = start_nodes(2);
+    cluster.node_mut(1).kill9();
+    wait_until_leaderless(&cluster, 0);
+    block_on(async {
+        let (etcd, begun) = (Etcd::of(&cluster, 0).await.requiring_leader(), Instant::now());
+        let refused = in_time(
+            etcd.0
+                .stream("/etcdserverpb.Lease/LeaseKeepAlive", &Lease { id: 1 }),
+        )
+        .await;
+        let status = match refused {
+            Ok(mut stream) => in_time(stream.next::<Done>()).await.unwrap_err(),
+            Err(status) => status,
+        };
+        assert_eq!(status.code, Code::Unavailable);
+        assert!(begun.elapsed() >= Duration::from_secs(1), "{:?}", begun.elapsed());
     });
 }
 
