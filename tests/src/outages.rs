@@ -198,7 +198,7 @@ impl Store {
         }
     }
 
-    fn start_node(&mut self, node: usize) {
+    pub(crate) fn start_node(&mut self, node: usize) {
         let (Program::Raftkv(path) | Program::Etcd(path)) = &self.program;
         self.nodes[node].start_with(Command::new(path));
     }

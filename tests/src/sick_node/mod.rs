@@ -1,115 +1,233 @@
-//! Do clients notice one sick node of three? `tests/sick-node/README.md` describes the matrix and its clients.
+//! Is any client worse off with raftkv than with etcd? `tests/sick-node/README.md` describes the matrix and its clients.
 //!
 //! ```text
-//! rows.rs      the states of a node
-//! patient.rs   brings a node into such a state
-//! column.rs    the process of a client, and its lines
+//! rows.rs      the faults
+//! clients.rs   the columns, and the rows in which each has a cell
+//! patient.rs   brings a cluster into the state of a row
+//! process.rs   the process of a client, and its lines
 //! balancer.rs  one address for all nodes
-//! figures.rs   what a client has noticed, and the bounds for that
+//! writer.rs    writes the watched keys, and compacts
+//! figures.rs   what a client has noticed
+//! bounds.rs    the fixed bounds of clients that can move
+//! verdict.rs   compares the two stores
 //! ```
 
 mod balancer;
-mod column;
+mod bounds;
+mod clients;
 mod figures;
 mod patient;
+mod process;
 mod rows;
+mod verdict;
+mod writer;
 
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use raftkv_harness::HttpClient;
-use serde_json::json;
+use raftkv_harness::{Binaries, Deadline};
+use serde_json::{Value, json};
 
 use self::balancer::Balancer;
-use self::column::Running;
-pub use self::column::{Column, Route};
+pub use self::bounds::Aftermath;
+use self::bounds::LONGEST_DELAY;
+pub use self::clients::{Client, Column, Route};
 pub use self::figures::Figures;
-use self::figures::LONGEST_DELAY;
 pub use self::patient::Patient;
-pub use self::rows::Row;
-use crate::outages::{Program, Victim};
+use self::process::{Addresses, Running};
+pub use self::rows::{Fault, Part, Row};
+pub use self::verdict::{Cell, Loss, losses, persistent_losses};
+use self::writer::Writer;
+use crate::outages::Program;
 use crate::pace::SetAtEnd;
 
-/// Time for which the clients run after the node knows its state. It is longer than the time to live of their locks.
+/// Number of clients that start together. All at once would take the CPU from the nodes, and time out.
+const STARTS_AT_ONCE: usize = 5;
+
+/// Time from the first compaction to the fault. raftkv keeps compacted revisions for a few seconds.
+const WARM_UP: Duration = Duration::from_secs(7);
+
+/// Time for which the clients run after a node knows that it is sick for good. It is longer than their leases.
 const OBSERVED: Duration = Duration::from_secs(12);
 
-/// Interval between two writes of the watched key.
-const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// Longest wait for the clients after a repair.
+const LONGEST_RETURN: Duration = Duration::from_secs(30);
 
-/// What one client has noticed in one row.
-#[derive(Clone, Debug)]
-pub struct Cell {
-    /// The name of its [`Column`].
-    pub column: String,
-    /// How it reaches the nodes.
-    pub route: Route,
-    /// The result.
-    pub figures: Figures,
-}
+/// Time for which the clients run on when all are back.
+const AFTERWARDS: Duration = Duration::from_secs(5);
 
-/// Runs one row on a new cluster, with its files in a subdirectory of `parent`.
+/// Runs these columns through a row, on a new cluster of each store at the same time. The data are in subdirectories
+/// of `parent`, which also gets a file with the lines of each client.
 ///
 /// # Panics
-/// Panics if the cluster or a client does not start, or if the node does not stay in the state of the row.
+/// Panics if a cluster or a client does not start, or if the node does not stay in the state of the row.
 #[must_use]
-pub fn run(program: Program, (row, victim): (Row, Victim), columns: &[Column], parent: &Path) -> Vec<Cell> {
-    let mut patient = Patient::admit(program, (row, victim), parent);
-    let (http, native) = patient.ports();
-    let balancer = Balancer::start(&http);
-    let mut clients = Vec::new();
-    for column in columns {
-        clients.push(Running::start(
-            column,
-            Route::AllNodes,
-            (&http, &native),
-            patient.directory(),
-        ));
-        clients.push(Running::start(
-            column,
-            Route::Balancer,
-            (&[balancer.port()], &[]),
-            patient.directory(),
-        ));
-    }
-    let (healthy, is_over) = (
-        HttpClient::new(http[1], Duration::from_secs(1)),
-        AtomicBool::new(false),
+pub fn run(row: Row, columns: &[Column], etcd: PathBuf, parent: &Path) -> Vec<Cell> {
+    let compared = Vec::from_iter(
+        columns
+            .iter()
+            .copied()
+            .filter(|column| column.is_compared_in(row)),
     );
-    let (known, ticks) = thread::scope(|scope| {
-        let ticks = scope.spawn(|| write_ticks(&healthy, &is_over));
-        let ending = SetAtEnd(&is_over);
-        clients.iter().for_each(Running::wait_until_working);
-        let known = patient.fall_sick();
-        thread::sleep((known + OBSERVED).saturating_duration_since(Instant::now()));
-        drop(ending);
-        (known, ticks.join().expect("the writer does not panic"))
+    let (ours, theirs) = thread::scope(|scope| {
+        let theirs = scope.spawn(|| match compared.is_empty() {
+            true => Vec::new(),
+            false => observe(Program::Etcd(etcd), row, &compared, parent),
+        });
+        let ours = observe(
+            Program::Raftkv(Binaries::get().server.clone()),
+            row,
+            columns,
+            parent,
+        );
+        (ours, theirs.join().expect("the run with etcd succeeds"))
+    });
+    let cell = |ours: Observation| {
+        let theirs = theirs.iter().find(|theirs| theirs.column == ours.column);
+        Cell {
+            column: ours.column,
+            compared: theirs.map(|theirs| (ours.figures, theirs.figures.clone())),
+            bounded: ours.aftermath.filter(|_| ours.column.is_bounded_in(row)),
+        }
+    };
+    ours.into_iter().map(cell).collect()
+}
+
+/// What one client has noticed of one store.
+struct Observation {
+    column: Column,
+    figures: Figures,
+    aftermath: Option<Aftermath>,
+}
+
+fn observe(program: Program, row: Row, columns: &[Column], parent: &Path) -> Vec<Observation> {
+    let mut patient = Patient::admit(program, (row.fault, row.victim), parent);
+    let (http, native) = patient.ports();
+    let (balancer, doors) = (Balancer::start(&http), [http[1], http[2]].map(Balancer::closed));
+    let (balanced, staged) = ([balancer.port()], [http[0], doors[0].port(), doors[1].port()]);
+    let directory = patient.directory().to_owned();
+    let start = |&column: &Column| {
+        let (http, native, staged) = match column.route {
+            Route::Patient => (&http[..1], &[][..], &http[..1]),
+            Route::Bystander => (&http[1..2], &[][..], &http[1..2]),
+            Route::AllNodes => (&http[..], &native[..], &staged[..]),
+            Route::Balancer => (&balanced[..], &[][..], &balanced[..]),
+        };
+        Running::start(column, Addresses { http, native, staged }, &directory)
+    };
+    let mut clients = Vec::new();
+    let (writer, is_over) = (Writer::new(http[1]), AtomicBool::new(false));
+    let (begun, aftermaths) = thread::scope(|scope| {
+        scope.spawn(|| writer.run(&is_over));
+        let _ending = SetAtEnd(&is_over);
+        for group in columns.chunks(STARTS_AT_ONCE) {
+            let group = Vec::from_iter(group.iter().map(start));
+            group.iter().for_each(Running::wait_until_working);
+            clients.extend(group);
+        }
+        doors.iter().for_each(Balancer::open);
+        writer.begin_to_compact();
+        thread::sleep(WARM_UP);
+        sleep_until_between_calls();
+        (
+            Instant::now(),
+            suffer(&mut patient, row, &clients, (&writer, &balancer)),
+        )
     });
     // An event that has not arrived after this time is too late in any case.
     thread::sleep(LONGEST_DELAY);
-    patient.assert_is_sick();
-    let cell = |client: Running| Cell {
-        figures: Figures::of(&client.lines(), &ticks, known, Instant::now()),
-        column: client.column.clone(),
-        route: client.route,
+    let (period, ticks) = (begun..Instant::now(), writer.ticks());
+    let mut aftermaths = aftermaths.into_iter();
+    let store = if patient.is_raftkv() { "raftkv" } else { "etcd" };
+    let observation = |client: &Running| {
+        let file = format!("{row}.{}.{store}", client.column).replace('/', "-");
+        client.save_lines(&parent.join(file), begun);
+        let ticks = if client.column.client.watches() {
+            &ticks[..]
+        } else {
+            &[]
+        };
+        Observation {
+            column: client.column,
+            figures: Figures::of(&client.lines(), ticks, &period),
+            aftermath: aftermaths.next(),
+        }
     };
-    clients.into_iter().map(cell).collect()
+    clients.iter().map(observation).collect()
 }
 
-/// Writes 1, 2, 3 and so on to the watched key. Returns the time at which each was acknowledged.
-fn write_ticks(node: &HttpClient, is_over: &AtomicBool) -> Vec<Instant> {
-    let mut ticks = Vec::new();
-    while !is_over.load(Ordering::Relaxed) {
-        let value = (ticks.len() + 1).to_string();
-        let put = json!({"key": STANDARD.encode("tick"), "value": STANDARD.encode(value)});
-        let reply = node.post("/v3/kv/put", put.to_string().as_bytes());
-        if reply.is_ok_and(|reply| reply.status == 200) {
-            ticks.push(Instant::now());
-        }
-        thread::sleep(TICK_INTERVAL);
+/// Takes the cluster through the fault. If the row has fixed bounds, returns what each client has noticed while the node knew
+/// its state.
+fn suffer(
+    patient: &mut Patient,
+    row: Row,
+    clients: &[Running],
+    (writer, balancer): (&Writer, &Balancer),
+) -> Vec<Aftermath> {
+    let (begun, mut aftermaths) = (Instant::now(), Vec::new());
+    if row.length().is_none() || (row.has_bounds() && patient.is_raftkv()) {
+        let known = patient.fall_sick();
+        let end = row
+            .length()
+            .map_or(known + OBSERVED + LONGEST_DELAY, |length| begun + length);
+        sleep_until(end - LONGEST_DELAY);
+        let ticks = writer.ticks();
+        // The probe of a frozen node takes a second, which must not prolong the fault.
+        patient.assert_is_sick();
+        sleep_until(end);
+        // Until its next probe, the balancer leads each attempt of a client to the patient.
+        let dropped = balancer.first_dropped().expect("the patient is not ready");
+        aftermaths.extend(clients.iter().map(|client| {
+            let known = if client.column.route == Route::Balancer {
+                known.max(dropped)
+            } else {
+                known
+            };
+            Aftermath::of(&client.lines(), &ticks, known, end)
+        }));
+    } else {
+        patient.begin();
     }
-    ticks
+    if let Some(length) = row.length() {
+        patient.recover(begun..begun + length);
+        wait_until_back(clients, writer);
+        writer.write_quiet_key();
+        thread::sleep(AFTERWARDS - LONGEST_DELAY);
+    } else {
+        writer.write_quiet_key();
+    }
+    aftermaths
+}
+
+/// A client that does not come back is no error of the test: its figures show that.
+fn wait_until_back(clients: &[Running], writer: &Writer) {
+    let (since, tick) = (Instant::now(), writer.ticks().len() + 1);
+    let deadline = Deadline::after(LONGEST_RETURN);
+    for client in clients {
+        let tick = client.column.client.watches().then_some(tick);
+        while !figures::is_back(&client.lines(), since, tick) && !deadline.has_passed() {
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+}
+
+fn put_request(key: &str, value: &str) -> Value {
+    json!({"key": STANDARD.encode(key), "value": STANDARD.encode(value)})
+}
+
+/// The clients call at each full and half second of the clock. A fault that begins at a fixed point between these hits the
+/// same calls in both stores.
+fn sleep_until_between_calls() {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    thread::sleep(Duration::from_millis(u64::from(
+        (1100 - now.subsec_millis()) % 1000,
+    )));
+}
+
+fn sleep_until(time: Instant) {
+    thread::sleep(time.saturating_duration_since(Instant::now()));
 }

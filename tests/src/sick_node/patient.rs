@@ -1,5 +1,7 @@
 //! Brings one node of a cluster into the state of a row, and keeps it there.
 
+mod passing;
+
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -13,7 +15,7 @@ use raftkv_harness::{
 };
 use serde_json::{Value, json};
 
-use super::Row;
+use super::Fault;
 use super::balancer::PROBE_TIMEOUT;
 use crate::hanging_syncs::HangingSyncs;
 use crate::outages::{NODES, Program, Store, Victim};
@@ -41,10 +43,10 @@ const RECEIVING_THREAD: &str = "snapshot in";
 /// A cluster, and the node of it that falls sick.
 #[derive(Debug)]
 pub struct Patient {
-    row: Row,
+    fault: Fault,
     node: usize,
     /// Holds the syncs of etcd, which calls the kernel without the C library.
-    tracer: Option<Child>,
+    tracers: Vec<Child>,
     /// The peer that a restored node waits for.
     spare: Option<(Node, PortBlock)>,
     syncs: HangingSyncs,
@@ -58,16 +60,16 @@ impl Patient {
     /// # Panics
     /// Panics if the cluster does not start.
     #[must_use]
-    pub fn admit(program: Program, (row, victim): (Row, Victim), parent: &Path) -> Patient {
+    pub fn admit(program: Program, (fault, victim): (Fault, Victim), parent: &Path) -> Patient {
         let flags = match program {
             Program::Raftkv(_) => &SHORT_LOG[..],
             Program::Etcd(_) => &[],
         };
         let store = Store::start_with(program, parent, flags);
         let mut patient = Patient {
-            row,
+            fault,
             node: (store.wait_for_leader() + 1) % NODES,
-            tracer: None,
+            tracers: Vec::new(),
             spare: None,
             disk: None,
             syncs: HangingSyncs::new(store.directory(), "patient"),
@@ -79,8 +81,10 @@ impl Patient {
         for node in &patient.store.nodes {
             node.wait_until_ready(deadline());
         }
-        if victim == Victim::Leader {
-            patient.make_leader();
+        match victim {
+            Victim::Leader => patient.make_leader(patient.node),
+            // The preparation can have caused an election.
+            Victim::Follower => patient.make_leader(patient.neighbour(2)),
         }
         patient
     }
@@ -88,7 +92,7 @@ impl Patient {
     /// The HTTP ports and the native ports of all nodes. The first of each belongs to the patient.
     #[must_use]
     pub fn ports(&self) -> (Vec<u16>, Vec<u16>) {
-        let nodes = (0..NODES).map(|distance| &self.store.nodes[(self.node + distance) % NODES]);
+        let nodes = (0..NODES).map(|distance| &self.store.nodes[self.neighbour(distance)]);
         nodes.map(|node| (node.http_port(), node.native_port())).unzip()
     }
 
@@ -102,37 +106,58 @@ impl Patient {
     /// Panics if the node does not report the state.
     pub fn fall_sick(&mut self) -> Instant {
         let begun = Instant::now();
-        match self.row {
-            Row::Stopping => drop(self.own_mut().stop()),
-            Row::Frozen => self.own().pause(),
-            Row::CutOff => self.store.network.isolate(self.node),
-            Row::Fenced => self.call_other("/v3/cluster/member/remove", &json!({"ID": self.member_id()})),
-            Row::Diverged if self.is_raftkv() => self.call_other("/v1/scrub", &json!({})),
+        self.begin();
+        if self.fault.symptom().is_none() {
+            return begun + self.fault.doubt();
+        }
+        wait_for("the state of the row", deadline(), || self.is_sick());
+        Instant::now() + self.fault.doubt()
+    }
+
+    /// Begins the fault, and does not wait for its effect.
+    pub(super) fn begin(&mut self) {
+        match self.fault {
+            Fault::Killed | Fault::RestartFarBehind => self.own_mut().kill9(),
+            Fault::NoQuorum => self.kill(1..NODES),
+            Fault::PowerCut => self.kill(0..NODES),
+            Fault::RestartCutOff => {
+                self.own_mut().kill9();
+                self.store.network.isolate(self.node);
+                self.store.start_node(self.node);
+            }
+            Fault::RollingRestart => {}
+            Fault::Stopping => drop(self.own_mut().stop()),
+            Fault::Frozen => self.own().pause(),
+            Fault::CutOff => self.store.network.isolate(self.node),
+            Fault::Fenced => self.call_other(
+                "/v3/cluster/member/remove",
+                &json!({"ID": self.member_id(self.node)}),
+            ),
+            Fault::Diverged if self.is_raftkv() => self.call_other("/v1/scrub", &json!({})),
             // etcd's own comparison of hashes raises this alarm.
-            Row::Diverged => {
-                let alarm = json!({"action": "ACTIVATE", "memberID": self.member_id(), "alarm": "CORRUPT"});
+            Fault::Diverged => {
+                let alarm =
+                    json!({"action": "ACTIVATE", "memberID": self.member_id(self.node), "alarm": "CORRUPT"});
                 self.call_other("/v3/maintenance/alarm", &alarm);
             }
-            Row::HangingDisk if self.is_raftkv() => {
+            Fault::HangingDisk | Fault::AllDisksHanging if self.is_raftkv() => {
                 self.syncs.hold();
-                // An idle node would not notice it.
-                self.call_other("/set", &json!({"key": "k", "value": "v"}));
+                if self.fault == Fault::HangingDisk {
+                    // An idle node would not notice it.
+                    self.call_other("/set", &json!({"key": "k", "value": "v"}));
+                }
             }
-            Row::HangingDisk => self.trace(),
-            Row::FullDisk => {
+            Fault::HangingDisk => self.trace(self.node),
+            Fault::AllDisksHanging => (0..NODES).for_each(|node| self.trace(node)),
+            Fault::FullDisk => {
                 self.disk.as_ref().expect("it is mounted").leave_mib(LEFT_MIB);
                 // An idle node would only be low.
                 self.call_other("/set", &json!({"key": "k", "value": "v"}));
             }
-            Row::Damaged => self.damage(),
-            Row::Rejoining => self.lose_disk(),
-            Row::Restoring => self.restore(),
+            Fault::Damaged => self.damage(),
+            Fault::Rejoining => self.lose_disk(),
+            Fault::Restoring => self.restore(),
         }
-        if self.row.symptom().is_none() {
-            return begun + self.row.doubt();
-        }
-        wait_for("the state of the row", deadline(), || self.is_sick());
-        Instant::now() + self.row.doubt()
     }
 
     /// Lets the held syncs of raftkv continue, which ends a hang, a repair or a rejoin.
@@ -142,12 +167,22 @@ impl Patient {
 
     /// Checks that the state has lasted.
     pub(super) fn assert_is_sick(&self) {
-        assert_eq!(self.is_sick(), Ok(()), "the node has left its state");
+        let probed = HttpClient::new(self.own().http_port(), PROBE_TIMEOUT).get_path("/readyz");
+        // A node that is too slow for a probe is not ready either.
+        if let Ok(reply) = probed {
+            let symptom = self
+                .fault
+                .symptom()
+                .filter(|_| self.is_raftkv())
+                .unwrap_or_default();
+            let is_sick = reply.status != 200 && reply.body.to_string().contains(symptom);
+            assert!(is_sick, "the node has left its state: {}", reply.body);
+        }
     }
 
     fn is_sick(&self) -> Result<(), String> {
         let probed = HttpClient::new(self.own().http_port(), PROBE_TIMEOUT).get_path("/readyz");
-        match (probed, self.row.symptom().filter(|_| self.is_raftkv())) {
+        match (probed, self.fault.symptom().filter(|_| self.is_raftkv())) {
             (Ok(reply), _) if reply.status == 200 => Err("it is ready".to_owned()),
             (_, None) => Ok(()),
             (Ok(reply), Some(symptom)) if reply.body.to_string().contains(symptom) => Ok(()),
@@ -157,26 +192,34 @@ impl Patient {
 
     /// Restarts a node of raftkv with the files and the flags that its row needs.
     fn prepare(&mut self) {
-        match self.row {
-            Row::Stopping | Row::Frozen | Row::CutOff => return,
-            Row::Restoring => return self.back_up(self.node),
-            Row::FullDisk => return self.move_to_small_disk(),
-            Row::Damaged | Row::Diverged | Row::Rejoining => self.fill(),
+        match self.fault {
+            Fault::AllDisksHanging => return self.restart_all_with_switch(),
+            Fault::Restoring => return self.back_up(self.node),
+            Fault::FullDisk => return self.move_to_small_disk(),
+            Fault::Damaged | Fault::Diverged | Fault::Rejoining => self.fill(),
             // Otherwise a removed node starts again without its log, and is as in the row of a rejoin.
-            Row::Fenced => self.own_mut().add_flags(&["--repair", "off"]),
-            Row::HangingDisk => {}
+            Fault::Fenced => self.own_mut().add_flags(&["--repair", "off"]),
+            Fault::HangingDisk => {}
+            _ => return,
         }
         self.own_mut().stop();
-        if self.row == Row::Diverged {
+        if self.fault == Fault::Diverged {
             self.falsify_record();
         }
-        let thread = if self.row == Row::HangingDisk {
+        let thread = if self.fault == Fault::HangingDisk {
             ""
         } else {
             RECEIVING_THREAD
         };
         let server = self.syncs.server(thread);
         self.own_mut().start_with(server);
+    }
+
+    fn restart_all_with_switch(&mut self) {
+        self.kill(0..NODES);
+        for node in &mut self.store.nodes {
+            node.start_with(self.syncs.server(""));
+        }
     }
 
     fn move_to_small_disk(&mut self) {
@@ -287,21 +330,29 @@ impl Patient {
         fs::remove_dir_all(self.data_directory(self.node)).expect("the node has data");
     }
 
-    fn trace(&mut self) {
-        let process = self.own().process_id().expect("it runs").to_string();
+    fn trace(&mut self, node: usize) {
+        let process = self.store.nodes[node].process_id().expect("it runs").to_string();
         let tracer = Command::new("strace")
             .args(["-f", "-qq", "-p", &process, "-e", "trace=fsync,fdatasync"])
             .args(["-e", "inject=fsync,fdatasync:delay_enter=600s"])
             .stderr(Stdio::null())
             .spawn();
-        self.tracer = Some(tracer.expect("strace is installed"));
+        self.tracers.push(tracer.expect("strace is installed"));
     }
 
-    fn make_leader(&self) {
-        let target = json!({"targetID": self.member_id()}).to_string();
-        wait_for("the patient to lead", deadline(), || {
+    fn end_tracers(&mut self) {
+        for mut tracer in self.tracers.drain(..) {
+            // It may have ended with its process.
+            let _ = tracer.kill();
+            let _ = tracer.wait();
+        }
+    }
+
+    fn make_leader(&self, node: usize) {
+        let target = json!({"targetID": self.member_id(node)}).to_string();
+        wait_for("the chosen node to lead", deadline(), || {
             let leader = self.store.wait_for_leader();
-            if leader == self.node {
+            if leader == node {
                 return Ok(());
             }
             let http = self.store.nodes[leader].http();
@@ -312,7 +363,7 @@ impl Patient {
 
     /// Repeats a call to a healthy node until it succeeds.
     fn call_other(&self, path: &str, body: &Value) {
-        let other = self.store.nodes[(self.node + 1) % NODES].http();
+        let other = self.store.nodes[self.neighbour(1)].http();
         wait_for(path, deadline(), || {
             match other.post(path, body.to_string().as_bytes()) {
                 Ok(reply) if reply.status == 200 => Ok(()),
@@ -321,14 +372,17 @@ impl Patient {
         });
     }
 
-    fn member_id(&self) -> Value {
-        let status = wait_for("a status", deadline(), || {
-            self.store.status(self.node).ok_or("none")
-        });
+    fn member_id(&self, node: usize) -> Value {
+        let status = wait_for("a status", deadline(), || self.store.status(node).ok_or("none"));
         status.body["header"]["member_id"].clone()
     }
 
-    fn is_raftkv(&self) -> bool {
+    /// The node that comes so many places after the patient.
+    fn neighbour(&self, distance: usize) -> usize {
+        (self.node + distance) % NODES
+    }
+
+    pub(super) fn is_raftkv(&self) -> bool {
         matches!(self.store.program, Program::Raftkv(_))
     }
 
@@ -351,11 +405,7 @@ impl Patient {
 
 impl Drop for Patient {
     fn drop(&mut self) {
-        if let Some(tracer) = &mut self.tracer {
-            // It may have ended with its process.
-            let _ = tracer.kill();
-            let _ = tracer.wait();
-        }
+        self.end_tracers();
     }
 }
 

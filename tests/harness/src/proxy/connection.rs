@@ -187,7 +187,13 @@ async fn pump(
         while let Some((arrived, chunk)) = receiver.recv().await {
             sleep_until(arrived + way.delay(heading)).await;
             way.clone().until_open(heading).await;
-            to.write_all(&chunk?).await?;
+            let chunk = chunk?;
+            to.write_all(&chunk).await?;
+            let time_per_kib = way.link(&way.rules.borrow(), heading).time_per_kib;
+            let busy = time_per_kib * u32::try_from(chunk.len() >> 10).unwrap_or(u32::MAX);
+            if !busy.is_zero() {
+                tokio::time::sleep(busy).await;
+            }
         }
         way.clone().until_open(heading).await;
         to.shutdown().await

@@ -129,6 +129,12 @@ impl Network {
         self.change(|rules| rules.link_mut(Direction { from, to }).delay = delay);
     }
 
+    /// Limits each connection in one direction to this bandwidth.
+    pub fn throttle(&self, from: usize, to: usize, kib_per_second: u32) {
+        let time = Duration::from_secs(1) / kib_per_second;
+        self.change(|rules| rules.link_mut(Direction { from, to }).time_per_kib = time);
+    }
+
     /// Adds a round trip time to all connections, also to those with TLS and to the handshake of TCP.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.change(|rules| rules.distance = round_trip / 2);

@@ -24,6 +24,8 @@ pub struct Link {
     pub flow: Flow,
     /// Additional delay of the data.
     pub delay: Duration,
+    /// Further time that each KiB takes, which limits the bandwidth of each connection.
+    pub time_per_kib: Duration,
     /// Number of resets of the link's connections.
     pub resets: u64,
 }

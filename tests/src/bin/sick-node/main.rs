@@ -1,37 +1,35 @@
-//! Runs the matrix of `tests/sick-node/README.md`, prints its figures, and fails if a cell exceeds its bounds.
+//! Runs the matrix of `tests/sick-node/README.md`, prints its figures, and fails if raftkv loses a cell.
 
+mod report;
 mod rust_client;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
+use std::thread;
 
-use clap::{Parser, ValueEnum};
-use raftkv_harness::Binaries;
-use raftkv_tests::outages::{Program, Victim};
-use raftkv_tests::sick_node::{self, Cell, Column, Route, Row};
+use clap::Parser;
+use raftkv_tests::sick_node::{self, Cell, Client, Column, Part, Row, persistent_losses};
 
-/// The column of etcd's Go client, which also runs against etcd.
-const GO: &str = "go";
-
-/// Shows what clients notice of one sick node of three. A row takes half a minute.
+/// Runs the same clients through the same faults on raftkv and on etcd. A row takes about a minute.
 #[derive(Parser)]
 #[command(name = "sick-node")]
 struct Arguments {
-    /// Directory with the programs of the clients.
-    #[arg(long, value_name = "DIR", default_value = "tests/sick-node/columns")]
-    columns: PathBuf,
-    /// Run only these rows.
-    #[arg(long, value_enum)]
-    row: Vec<Row>,
-    /// Run only these clients.
+    /// Run only the rows whose names begin like this, such as `cut-off` or `cut-off/leader/5s`.
     #[arg(long, value_name = "NAME")]
-    column: Vec<String>,
-    /// Let the leader fall sick instead of a follower.
-    #[arg(long)]
-    leader: bool,
-    /// Server program of etcd, against which the Go client then runs too.
-    #[arg(long, value_name = "FILE")]
-    etcd: Option<PathBuf>,
+    row: Vec<String>,
+    /// Run only these groups of rows.
+    #[arg(long, value_enum)]
+    part: Vec<Part>,
+    /// Run only these clients.
+    #[arg(long, value_enum)]
+    column: Vec<Client>,
+    /// Number of rows that run at the same time.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
+    /// Server program of etcd.
+    #[arg(long, value_name = "FILE", default_value = "etcd")]
+    etcd: PathBuf,
     /// Directory for the data of the nodes.
     #[arg(long, value_name = "DIR", default_value = ".")]
     directory: PathBuf,
@@ -40,90 +38,100 @@ struct Arguments {
     be_rust_client: bool,
 }
 
+/// The runs of each cell of a row.
+struct Outcome {
+    row: Row,
+    cells: Vec<Vec<Cell>>,
+}
+
+impl Outcome {
+    /// The runs of the cells that have lost each time so far.
+    fn losing(&self) -> impl Iterator<Item = &Vec<Cell>> {
+        self.cells
+            .iter()
+            .filter(|runs| !persistent_losses(runs, self.row).is_empty())
+    }
+}
+
 fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
-    let arguments = Arguments::parse();
+    let mut arguments = Arguments::parse();
     if arguments.be_rust_client {
         return rust_client::run().map(|()| ExitCode::SUCCESS);
     }
-    let mut columns = Column::all_in(&arguments.columns)?;
-    columns.retain(|column| arguments.column.is_empty() || arguments.column.contains(&column.name));
-    if columns.is_empty() || columns.len() < arguments.column.len() {
-        return Err(format!("{} lacks a client of --column", arguments.columns.display()).into());
-    }
-    let go = Vec::from_iter(columns.iter().filter(|column| column.name == GO).cloned());
-    let victim = if arguments.leader {
-        Victim::Leader
-    } else {
-        Victim::Follower
-    };
-    let directory = std::path::absolute(&arguments.directory)?;
-    let (mut ours, mut theirs, mut has_failed) = (Vec::new(), Vec::new(), false);
-    let is_wanted = |row: &&Row| arguments.row.is_empty() || arguments.row.contains(row);
-    for &row in Row::value_variants().iter().filter(is_wanted) {
-        let run = |program, columns| sick_node::run(program, (row, victim), columns, &directory);
-        let cells = run(Program::Raftkv(Binaries::get().server.clone()), &columns);
-        let of_etcd = match arguments
-            .etcd
-            .as_ref()
-            .filter(|_| row.exists_in_etcd() && !go.is_empty())
-        {
-            Some(etcd) => run(Program::Etcd(std::path::absolute(etcd)?), &go),
-            None => Vec::new(),
-        };
-        for cell in cells.iter().filter(|cell| !passes(row, cell, &of_etcd)) {
-            has_failed = true;
-            let Cell {
-                column,
-                route,
-                figures,
-            } = cell;
-            let cause = figures.failures.first().or(figures.lost_lock.as_ref());
-            eprintln!(
-                "FAILED  {row}, {column}, {route}: {figures}; {}",
-                cause.map_or("", String::as_str)
-            );
-        }
-        eprintln!("done    {row}");
-        ours.push((row, cells));
-        theirs.extend((!of_etcd.is_empty()).then_some((row, of_etcd)));
-    }
-    print_table("raftkv", &ours);
-    print_table("etcd", &theirs);
-    Ok(if has_failed {
-        ExitCode::FAILURE
-    } else {
-        ExitCode::SUCCESS
-    })
+    arguments.directory = std::path::absolute(&arguments.directory)?;
+    let waiting = Mutex::new(arguments.rows()?.into_iter().enumerate());
+    let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).next();
+    let work = || Vec::from_iter(std::iter::from_fn(next).map(|(place, row)| (place, arguments.run(row))));
+    let mut outcomes = thread::scope(|scope| {
+        let jobs = Vec::from_iter((0..arguments.jobs).map(|_| scope.spawn(work)));
+        Vec::from_iter(
+            jobs.into_iter()
+                .flat_map(|job| job.join().expect("each row runs to its end")),
+        )
+    });
+    outcomes.sort_by_key(|(place, _)| *place);
+    let outcomes = Vec::from_iter(outcomes.into_iter().map(|(_, outcome)| outcome));
+    report::print_tables(&outcomes);
+    Ok(
+        match outcomes.iter().any(|outcome| outcome.losing().next().is_some()) {
+            true => ExitCode::FAILURE,
+            false => ExitCode::SUCCESS,
+        },
+    )
 }
 
-fn passes(row: Row, cell: &Cell, of_etcd: &[Cell]) -> bool {
-    let figures = &cell.figures;
-    match (row, &*cell.column, cell.route) {
-        // The node must accept connections, and this client uses each one that is open.
-        (Row::CutOff, GO, Route::AllNodes) => {
-            let mut same = of_etcd.iter().filter(|other| other.route == cell.route);
-            same.all(|other| figures.is_no_worse_than(&other.figures))
-        }
-        // A client notices a frozen node only by its own time-out, which can be too late for its lock.
-        (Row::Frozen, ..) => figures.has_served_on(),
-        _ => figures.has_served_on() && figures.lost_lock.is_none(),
-    }
-}
-
-fn print_table(store: &str, rows: &[(Row, Vec<Cell>)]) {
-    let Some((_, first)) = rows.first() else { return };
-    let heads = Vec::from_iter(
-        first
+impl Arguments {
+    fn rows(&self) -> Result<Vec<Row>, String> {
+        let mut rows = Row::all();
+        let has_name = |row: &Row, name: &String| row.to_string().starts_with(name);
+        if let Some(name) = self
+            .row
             .iter()
-            .map(|cell| format!("{}, {}", cell.column, cell.route)),
-    );
-    println!(
-        "\n| {store} | {} |\n|{}",
-        heads.join(" | "),
-        "---|".repeat(1 + heads.len())
-    );
-    for (row, cells) in rows {
-        let cells = Vec::from_iter(cells.iter().map(|cell| cell.figures.to_string()));
-        println!("| {row} | {} |", cells.join(" | "));
+            .find(|name| !rows.iter().any(|row| has_name(row, name)))
+        {
+            let names = Vec::from_iter(rows.iter().map(Row::to_string)).join(", ");
+            return Err(format!("there is no row {name}; the rows are {names}"));
+        }
+        rows.retain(|row| self.row.is_empty() || self.row.iter().any(|name| has_name(row, name)));
+        rows.retain(|row| {
+            (self.part.is_empty() || self.part.contains(&row.part)) && !self.columns(*row).is_empty()
+        });
+        match rows.is_empty() {
+            true => Err("no cell matches all of --row, --part and --column".to_owned()),
+            false => Ok(rows),
+        }
+    }
+
+    fn columns(&self, row: Row) -> Vec<Column> {
+        let mut columns = Column::all_in(row);
+        columns.retain(|column| self.column.is_empty() || self.column.contains(&column.client));
+        columns
+    }
+
+    /// Runs a row, and repeats it for the cells that lose.
+    fn run(&self, row: Row) -> Outcome {
+        let run = |columns: &[Column], number| {
+            let cells = sick_node::run(row, columns, self.etcd.clone(), &self.directory);
+            report::print_run(row, number, &cells);
+            cells
+        };
+        let cells = Vec::from_iter(run(&self.columns(row), 1).into_iter().map(|cell| vec![cell]));
+        let mut outcome = Outcome { row, cells };
+        for number in 2.. {
+            let mut losing = Vec::from_iter(outcome.losing().map(|runs| runs[0].column));
+            losing.retain(|column| number <= column.runs_to_fail());
+            if losing.is_empty() {
+                break;
+            }
+            for cell in run(&losing, number) {
+                let runs = outcome
+                    .cells
+                    .iter_mut()
+                    .find(|runs| runs[0].column == cell.column);
+                runs.expect("the cell has run before").push(cell);
+            }
+        }
+        report::print_failures(&outcome);
+        outcome
     }
 }

@@ -11,7 +11,7 @@ use raftkv_harness::{
 };
 use raftkv_protocol::{Consistency, ErrorCode, Request, Speaker, Welcome};
 use raftkv_tests::outages::{Program, Victim};
-use raftkv_tests::sick_node::{Patient, Row};
+use raftkv_tests::sick_node::{Fault, Patient};
 
 use crate::protocols::native_input::Connection;
 use crate::{start_nodes, start_nodes_with};
@@ -116,8 +116,7 @@ impl Clients {
     }
 
     fn assert_sent_away(&mut self) {
-        let Clients(http2, http1, native) = self;
-        assert!(http2.frame(GOAWAY).is_some(), "HTTP/2 gets GOAWAY");
+        let Clients(_, http1, native) = self;
         assert_eq!(http1.read(&mut [0]).ok(), Some(0), "HTTP/1 is closed");
         let refusal = native.failure_of_a_read(Consistency::Linearizable);
         assert!(
@@ -128,14 +127,14 @@ impl Clients {
     }
 }
 
-fn admit(row: Row) -> Patient {
+fn admit(fault: Fault) -> Patient {
     let server = Program::Raftkv(Binaries::get().server.clone());
-    Patient::admit(server, (row, Victim::Follower), &std::env::temp_dir())
+    Patient::admit(server, (fault, Victim::Follower), &std::env::temp_dir())
 }
 
 /// Returns the node, after it has sent its clients away and closed the connections of new ones.
-fn assert_gate_closes(row: Row) -> Patient {
-    let mut patient = admit(row);
+fn assert_gate_closes(fault: Fault) -> Patient {
+    let mut patient = admit(fault);
     let (http, native) = patient.ports();
     let mut clients = Clients::open(http[0], native[0]);
     patient.fall_sick();
@@ -146,6 +145,7 @@ fn assert_gate_closes(row: Row) -> Patient {
 
 fn assert_keeps_out(clients: &mut Clients, patient: &Patient) {
     let (http, native) = patient.ports();
+    assert!(clients.0.frame(GOAWAY).is_some(), "HTTP/2 gets GOAWAY");
     clients.assert_sent_away();
     assert_eq!(
         clients.0.reset_of_a_call(),
@@ -171,7 +171,7 @@ fn assert_keeps_out(clients: &mut Clients, patient: &Patient) {
 
 #[test]
 fn a_damaged_node_sends_its_clients_away_until_it_is_repaired() {
-    let patient = assert_gate_closes(Row::Damaged);
+    let patient = assert_gate_closes(Fault::Damaged);
     patient.resume_disk();
     let (http, _) = patient.ports();
     eventually("gRPC gets a connection", || Http2::open(http[0]).is_some());
@@ -179,17 +179,17 @@ fn a_damaged_node_sends_its_clients_away_until_it_is_repaired() {
 
 #[test]
 fn a_diverged_node_sends_its_clients_away() {
-    assert_gate_closes(Row::Diverged);
+    assert_gate_closes(Fault::Diverged);
 }
 
 #[test]
 fn a_removed_node_sends_its_clients_away() {
-    assert_gate_closes(Row::Fenced);
+    assert_gate_closes(Fault::Fenced);
 }
 
 #[test]
 fn a_node_whose_disk_hangs_serves_until_it_misses_entries_and_then_only_stale_reads() {
-    let mut patient = admit(Row::HangingDisk);
+    let mut patient = admit(Fault::HangingDisk);
     let (http, native) = patient.ports();
     let mut clients = Clients::open(http[0], native[0]);
     patient.fall_sick();
