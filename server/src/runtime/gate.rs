@@ -51,7 +51,7 @@ impl SharedGate {
         if (gate, handshake) == (before, self.handshake()) {
             return false;
         }
-        let closes = gate.sends_away(before);
+        let closes = before.admits_clients() && gate != Gate::Open && gate != before;
         self.is_open
             .store(gate == Gate::Open && !is_starting, Ordering::Release);
         self.position.send_modify(|position| {

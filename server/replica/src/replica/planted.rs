@@ -84,6 +84,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a node with lost writes is reported as one whose state is wrong (R109)",
     ),
     (
+        "removed_node_not_told",
+        "a removed node keeps its clients, and serves ever older data (R63)",
+    ),
+    (
         "removed_member_raises_the_term",
         "older copies of removed members stop the present ones (R109)",
     ),

@@ -106,12 +106,6 @@ impl Gate {
         }
     }
 
-    /// Returns whether the change from `before` to this gate ends the open connections. A node without a leader does that once.
-    #[must_use]
-    pub fn sends_away(self, before: Gate) -> bool {
-        before.admits_clients() && self != Gate::Open && self != before
-    }
-
     /// Returns whether new connections may stay. A node without a leader cannot know whether the others have one. If they
     /// have none, its stale reads are the best that a client can get.
     #[must_use]

@@ -24,8 +24,8 @@ pub(super) struct Connection {
     /// The machine that the client uses, or tries next.
     pub(super) address: usize,
     has_other_addresses: bool,
-    /// The process at the other end, and its gate after its last poll.
-    open: Option<(ProcessId, Gate)>,
+    /// The process at the other end.
+    open: Option<ProcessId>,
     /// The last attempt that a node has forwarded to its leader.
     forwarded: Option<Attempt>,
 }
@@ -72,7 +72,7 @@ impl World {
             connection.end(&addresses);
             return false;
         };
-        if connection.open.is_some_and(|(open, _)| open == id) {
+        if connection.open == Some(id) {
             return true;
         }
         let (node, gate) = (&process.node, process.node.gate());
@@ -81,7 +81,7 @@ impl World {
             connection.end(&addresses);
             return false;
         }
-        (connection.address, connection.open) = (to, Some((id, gate)));
+        (connection.address, connection.open) = (to, Some(id));
         // A node has this time from the moment when it first catches up.
         let uptime = machine.clock.local(self.now).since(process.started);
         if node.fresh_as_of().is_none() && uptime < LONGEST_START {
@@ -99,16 +99,12 @@ impl World {
         if !self.clients.has_connections {
             return;
         }
-        let gate = process.node.gate();
-        let (connections, addresses) = self.clients.connections();
-        for connection in connections {
-            match &mut connection.open {
-                Some((open, before)) if *open == id && gate.sends_away(*before) => {
-                    mark("gate: a client was sent away");
-                    connection.end(addresses);
-                }
-                Some((open, before)) if *open == id => *before = gate,
-                _ => {}
+        // A node that only lacks a leader keeps its connections.
+        if !process.node.gate().admits_clients() {
+            let (connections, addresses) = self.clients.connections();
+            for connection in connections.filter(|connection| connection.open == Some(id)) {
+                mark("gate: a client was sent away");
+                connection.end(addresses);
             }
         }
         for output in outputs {

@@ -27,7 +27,7 @@ impl Core {
     /// Notifies a node that its identity was removed, which applies to every incarnation. The notice is final, so it
     /// waits until the last entry of the change is committed: the next leader can drop an uncommitted one.
     pub(crate) fn tell_removed(&self, identity: NodeId, at: &Address, out: &mut Outbox) {
-        if self.members.has_left(identity, self.raft.commit()) {
+        if self.members.has_left(identity, self.raft.commit()) && !mutant("removed_node_not_told") {
             self.tell_status((identity, 0), MembershipStatus::Removed, at, out);
         }
     }
