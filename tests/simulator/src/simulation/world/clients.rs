@@ -106,8 +106,12 @@ impl Clients {
     pub(super) fn new(plan: &Plan) -> Clients {
         let load = &plan.workload;
         let client = |number: usize| Client {
-            connection: (load.holds_connections && number % 3 != 2)
-                .then(|| Connection::new((number + plan.seed as usize) % plan.nodes, number % 3 == 0)),
+            connection: (load.holds_connections && number % 3 != 2).then(|| {
+                Connection::new(
+                    (number + plan.seed as usize) % plan.nodes,
+                    number.is_multiple_of(3),
+                )
+            }),
             ..Client::default()
         };
         // The mover and the checker send requests only when the cluster must have come to rest.

@@ -46,7 +46,7 @@ pub(super) struct Disasters {
 }
 
 /// Events of disasters.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) enum DisasterStep {
     /// Another attempt at an action.
     Again { disaster: Disaster, tries: u32 },

@@ -31,6 +31,7 @@ pub(super) enum Shrinking {
 }
 
 /// An action that only some states of the cluster survive.
+#[derive(Clone, Copy)]
 pub(super) enum Risk<'a> {
     /// These machines lose their data, or stay away for good.
     Loss(&'a [usize]),

@@ -107,10 +107,12 @@ impl World {
                         .callers
                         .insert(caller.address.clone(), (caller.identity, local));
                 }
-                Occasion::Announces(_) if provenance == Provenance::Restored => {
-                    if statement.account.term_start.is_some() && !node.mode().votes {
-                        self.arrange_disaster_step(LOOKS_AFTER_US, DisasterStep::Waits(id));
-                    }
+                Occasion::Announces(_)
+                    if provenance == Provenance::Restored
+                        && statement.account.term_start.is_some()
+                        && !node.mode().votes =>
+                {
+                    self.arrange_disaster_step(LOOKS_AFTER_US, DisasterStep::Waits(id));
                 }
                 _ => {}
             },

@@ -108,7 +108,7 @@ impl Watchers {
             Watcher {
                 view: WatchView::new(draw_wish(plan, &mut rng)),
                 attempt: 0,
-                only_address: (plan.workload.holds_connections && number % 2 == 0)
+                only_address: (plan.workload.holds_connections && number.is_multiple_of(2))
                     .then_some(number / 2 % plan.nodes),
                 at: None,
                 last_heard: 0,

@@ -33,13 +33,13 @@ fn cut_off(cluster: &Cluster, node: usize) {
 
 /// Sends a call of the gateway, and returns its connection.
 fn begin_json(cluster: &Cluster, node: usize, path: &str, body: &str) -> BufReader<TcpStream> {
-    let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).expect("connects");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     let head = format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
         body.len()
     );
-    write!(stream, "{head}\r\n\r\n{body}").unwrap();
+    write!(stream, "{head}\r\n\r\n{body}").expect("sent");
     BufReader::new(stream)
 }
 

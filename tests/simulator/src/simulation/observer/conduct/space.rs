@@ -195,15 +195,11 @@ impl Space {
                 Output::Send {
                     message: PeerMessage::Membership(MembershipMessage::Room(report)),
                     ..
-                } => {
-                    if report.is_low && !self.was_short
-                        || !report.is_low && self.is_below_reserve && !self.had_enough
-                    {
-                        return Err((
-                            "I56",
-                            format!("reports {report:?}, against all that it knows of its disk"),
-                        ));
-                    }
+                } if report.is_low && !self.was_short
+                    || !report.is_low && self.is_below_reserve && !self.had_enough =>
+                {
+                    let what = format!("reports {report:?}, against all that it knows of its disk");
+                    return Err(("I56", what));
                 }
                 Output::TakePart { last, .. } => self.receives = Some(last.index),
                 Output::Write(write) if !write.entries.is_empty() => self.refuses_since = None,

@@ -84,7 +84,12 @@ fn assert_shows_nothing(cluster: &Cluster, node: usize) {
         for (path, body) in [("/v3/kv/range", SERIALIZABLE), ("/v3/watch", watch)] {
             let request = agent().post(cluster.url(node, path)).header("Grpc-Timeout", "3S");
             scope.spawn(move || {
-                let text = request.send(body).unwrap().body_mut().read_to_string().unwrap();
+                let text = request
+                    .send(body)
+                    .expect("an answer")
+                    .body_mut()
+                    .read_to_string()
+                    .expect("text");
                 assert!(text.contains("code") && !text.contains("value"), "{text}");
             });
         }
