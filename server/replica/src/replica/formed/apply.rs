@@ -31,7 +31,7 @@ impl Formed {
             self.core.clock.follow(&write, now);
             self.flushes.note_written();
             self.commit_writes.note_written(&write);
-            planted!("commit_stored_ahead_of_its_entries" => let write = planted::with_present_commit(write, &self.core.raft));
+            planted!("commit_stored_ahead_of_its_entries" => let write = planted::with_commit(write, &self.core.raft));
             planted!("write_loses_its_last_entry" => let write = planted::without_last_entry(write));
             // Pushed before the messages, so that the disk starts while they are encoded.
             out.push(Output::Write(write));
@@ -60,7 +60,7 @@ impl Formed {
         }
         planted!("candidate_overstates_its_log" => let envelope = planted::with_present_term(envelope));
         planted!("heartbeat_of_the_next_term" => let envelope = planted::in_next_term(envelope));
-        planted!("heartbeat_commits_beyond_the_match" => let envelope = planted::with_own_commit(envelope, &self.core.raft));
+        planted!("heartbeat_commits_beyond_the_match" => let envelope = planted::own_commit(envelope, &self.core.raft));
         planted!("append_commits_its_own_entries" => let envelope = planted::committing_all(envelope, &self.core.raft));
         if let Some(address) = self.core.address_of(envelope.to) {
             let message = translate::to_wire(self.core.members.current().cluster, envelope);

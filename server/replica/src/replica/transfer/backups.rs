@@ -295,10 +295,10 @@ impl Backups {
             return true;
         }
         // A member that repairs its state needs the key of login tokens.
-        let part = match backup.asked.as_ref().map(|asked| asked.ticket.hop) {
-            Some(Hop::Last) => part.cloned(),
-            Some(Hop::First) if mutant("client_gets_the_login_key") => part.cloned(),
-            Some(Hop::First) | None => part.and_then(part_for_client),
+        let hop = backup.asked.as_ref().map(|asked| asked.ticket.hop);
+        let part = match hop == Some(Hop::Last) || mutant("client_gets_the_login_key") {
+            true => part.cloned(),
+            false => part.and_then(part_for_client),
         };
         let piece = part.zip(positions).map(|(bytes, (_, next))| BackupPiece {
             bytes,

@@ -394,7 +394,7 @@ impl Writes {
         if batch.is_empty() {
             return;
         }
-        planted!("later_leaders_drop_writes" if core.raft.term() > Term(2) => return planted::drop_all(core, batch, out));
+        planted!("later_leaders_drop_writes" if core.raft.term().0 > 2 => return planted::drop_all(core, batch, out));
         let stamp = core.stamp(now);
         let mut proposals = proposals::of_writes(&batch, stamp);
         let authors = proposals::of_authors(&batch, stamp, core.members.version());
