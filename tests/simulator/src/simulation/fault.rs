@@ -241,7 +241,8 @@ impl FaultKind {
             FaultKind::LowSpace => Action::DiskFull {
                 node,
                 free_bytes: rng.u64(..plan.store.reserve_bytes * 13 / 10),
-                for_us,
+                // A node notices this only at its next measurement, and acts on it over several flushes.
+                for_us: log_uniform(rng, 200_000, 8_000_000),
             },
             FaultKind::ClusterPowerFailure => Action::PowerFailure {
                 down_us: duration(rng, 1_000, 500_000),

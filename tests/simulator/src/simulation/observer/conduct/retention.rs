@@ -1,9 +1,10 @@
-//! Checks that a leader trims history only for a cause (I53), and that entries without changes cost neither files nor
-//! flushes (I55).
+//! Checks that a leader trims history only for a cause (I53), and that a node neither flushes without one nor keeps
+//! empty files (I55).
 
 use std::time::Duration;
 
 use raftkv_core::internal::{Input, Output, Replica};
+use raftkv_core::store::ImmutableMemtable;
 use raftkv_protocol::{ClusterVersion, Command, Request, Revision, decode_command};
 use raftkv_raft::{Entry, EntryKind, RoleName, Time};
 
@@ -16,20 +17,24 @@ const SILENCE_TOLERATED: Duration = Duration::from_secs(60);
 /// Memtables without events that history may list: the flushed one, the active one, and one that a trim refers to.
 const MOST_EMPTY_MEMTABLES: usize = 3;
 
-/// Budgets of at least this size take more than a few entries to fill.
-const AMPLE_BYTES: u64 = 32 << 10;
-const FEW_ENTRIES: u64 = 2;
+/// The most that an entry takes in the log beyond its payload.
+const ENTRY_OVERHEAD_BYTES: u64 = 300;
+
+/// A memtable and its entries below this fraction of their budgets are no cause for a flush.
+const LITTLE_OF_BUDGET: u64 = 4;
+
+/// A memtable is young within this fraction of its age limit. An idle node can flush after a fifth.
+const YOUNG_OF_AGE: u32 = 8;
 
 /// Number of needless flushes in a row. Single ones have many rare causes, such as a backup or a snapshot.
-const MOST_NEEDLESS_FLUSHES: u32 = 8;
+const MOST_NEEDLESS_FLUSHES: u32 = 5;
 
 /// The state that a node has frozen for a flush.
 #[derive(Clone, Copy)]
 struct Frozen {
     at: Time,
     applied: u64,
-    /// Its revision, and the oldest one that it keeps.
-    revisions: (Revision, Revision),
+    oldest_kept: Revision,
 }
 
 pub(super) struct Retention {
@@ -42,6 +47,7 @@ pub(super) struct Retention {
     drops_empty_history: bool,
     /// Whether a client has asked this node for a trim.
     is_trim_asked: bool,
+    largest_payload_bytes: u64,
     frozen: Option<Frozen>,
     needless_flushes: u32,
 }
@@ -59,6 +65,7 @@ impl Retention {
             empty_memtables: 0,
             drops_empty_history: false,
             is_trim_asked: false,
+            largest_payload_bytes: 0,
             frozen: None,
             needless_flushes: 0,
         }
@@ -77,6 +84,7 @@ impl Retention {
                     self.empty_memtables = empty.count();
                 }
             }
+            Input::Fetched { entries, .. } => self.note_sizes(entries),
             Input::Request {
                 request: Request::Write(command),
                 ..
@@ -100,6 +108,9 @@ impl Retention {
             .filter(|raft| raft.role() == RoleName::Leader)
             .map(|raft| raft.term());
         for output in outputs {
+            if let Output::Write(write) = output {
+                self.note_sizes(&write.entries);
+            }
             match output {
                 Output::Write(write) if leads.is_some() && !self.may_trim(node, now, space) => {
                     let is_own =
@@ -115,16 +126,21 @@ impl Retention {
                         return Err(("I53", what.to_owned()));
                     }
                 }
-                Output::Seal { .. } => self.check_freeze(node, now)?,
                 Output::FlushMemtable { immutable, .. } => {
                     self.drops_empty_history =
                         immutable.flush_metadata().cluster_version() >= ClusterVersion::V6;
+                    self.check_flush(node, now, immutable)?;
                 }
                 Output::OpenSnapshot(_) => self.needless_flushes = 0,
                 _ => {}
             }
         }
         Ok(())
+    }
+
+    fn note_sizes(&mut self, entries: &[Entry]) {
+        let sizes = entries.iter().map(|entry| entry.payload.len() as u64);
+        self.largest_payload_bytes = sizes.fold(self.largest_payload_bytes, u64::max);
     }
 
     fn may_trim(&self, node: &Replica, now: Time, space: &Space) -> bool {
@@ -139,33 +155,30 @@ impl Retention {
             || is_any_low && now.since(self.started_at) >= SILENCE_TOLERATED
     }
 
-    fn check_freeze(&mut self, node: &Replica, now: Time) -> Verdict {
-        let Some(store) = node.store() else { return Ok(()) };
+    fn check_flush(&mut self, node: &Replica, now: Time, immutable: &ImmutableMemtable) -> Verdict {
         let frozen = Frozen {
             at: now,
-            applied: store.applied().map_or(0, |applied| applied.get()),
-            revisions: (store.revision(), store.oldest_kept()),
+            applied: immutable.flush_metadata().applied.index.get(),
+            oldest_kept: immutable.flush_metadata().oldest_kept,
         };
         let settings = node.settings();
-        let has_room = settings
+        let budget_bytes = settings
             .store
             .memtables_bytes
-            .min(settings.retention.freeze_log_bytes)
-            >= AMPLE_BYTES;
+            .min(settings.retention.freeze_log_bytes);
+        let few_entries =
+            budget_bytes / LITTLE_OF_BUDGET / (self.largest_payload_bytes + ENTRY_OVERHEAD_BYTES);
         let is_needless = self.frozen.replace(frozen).is_some_and(|before| {
-            before.revisions == frozen.revisions
-                && (before.applied + 1..=before.applied + FEW_ENTRIES).contains(&frozen.applied)
-                && now.since(before.at) < settings.retention.freeze_age
+            immutable.size_bytes() < budget_bytes / LITTLE_OF_BUDGET
+                && before.oldest_kept == frozen.oldest_kept
+                && (before.applied + 1..=before.applied + few_entries).contains(&frozen.applied)
+                && now.since(before.at) < settings.retention.freeze_age / YOUNG_OF_AGE
         });
-        self.needless_flushes = if has_room && is_needless {
-            self.needless_flushes + 1
-        } else {
-            0
-        };
+        self.needless_flushes = if is_needless { self.needless_flushes + 1 } else { 0 };
         if self.needless_flushes > MOST_NEEDLESS_FLUSHES {
             return Err((
                 "I55",
-                "flushes again and again, although its entries change no key".to_owned(),
+                "flushes again and again, although its memtables are young and nearly empty".to_owned(),
             ));
         }
         Ok(())
