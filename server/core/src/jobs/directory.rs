@@ -6,19 +6,17 @@ use crate::disk::Folders;
 use crate::internal::Input;
 use crate::life::{Directory, release_aside, store_of_base};
 use crate::store::history::History;
-use crate::store::snapshot::remove_history_of;
+use crate::store::snapshot::store_of_file;
 use crate::store::{StoreError, StoreNumber, current_store};
 
 /// Removes the files of stores that nothing uses. A failure costs only their space, until the next start.
+///
+/// It does not sync the directory, because a start removes whatever returns after a power failure. A sync that failed here would have
+/// to stop the node (R37), since it may have covered new files of the log.
 pub fn remove_stores<D: Directory>(directory: &D, is_given_up: impl Fn(StoreNumber) -> bool) {
-    if let Err(error) = remove_history_of(directory.disk(), &is_given_up) {
-        tracing::warn!(%error, "failed to remove the files of an old state from the data directory");
-    }
+    let store = |name: &str| store_of_file(name).or_else(|| store_of_base(name));
     let names = directory.entries().unwrap_or_default();
-    for name in names
-        .iter()
-        .filter(|name| store_of_base(name).is_some_and(&is_given_up))
-    {
+    for name in names.iter().filter(|name| store(name).is_some_and(&is_given_up)) {
         if let Err(error) = directory.remove_entry(name) {
             tracing::warn!(%error, name, "failed to remove an old state from the data directory");
         }
@@ -68,9 +66,18 @@ fn last_entry_of_intact_state<D: Directory>(directory: D) -> Result<Option<Index
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::RealDisk;
-    use crate::life::{RealDirectory, base_directory};
+    use crate::disk::{Disk, RealDisk, SimulatedDisk};
+    use crate::life::{RealDirectory, SimulatedDirectory, base_directory};
     use crate::store::base::BaseConfig;
+
+    #[test]
+    fn a_removal_makes_no_sync_whose_failure_would_go_unnoticed() {
+        let disk = SimulatedDisk::new(0);
+        disk.create("0001-0000000000000001.events").unwrap();
+        disk.fail_sync_after(0);
+        remove_stores(&SimulatedDirectory::new(disk.clone()), |_| true);
+        assert_eq!((disk.list().unwrap(), disk.failures()), (vec![], vec![]));
+    }
 
     #[test]
     fn only_the_folders_of_the_given_stores_are_removed() {

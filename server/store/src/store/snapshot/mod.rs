@@ -69,6 +69,8 @@ pub use intake::{Intake, NO_ROOM, Stores};
 pub use metadata_copy::{copy_flush, current_copy, digests_of};
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
+#[doc(hidden)]
+pub use receiver::store_of_file;
 pub use receiver::{Received, Receiver, Taken, remove_history_of};
 pub use room::Shortage;
 #[doc(hidden)]

@@ -204,6 +204,13 @@ impl<B, D: Disk> std::fmt::Debug for Receiver<B, D> {
     }
 }
 
+/// The store to which a file of history or of copied metadata belongs; `None` for other files.
+#[doc(hidden)]
+#[must_use]
+pub fn store_of_file(name: &str) -> Option<StoreNumber> {
+    store_of(name).or_else(|| store_of_copy(name))
+}
+
 /// Deletes the history files and the copied metadata of stores for which `is_given_up` returns true. Durable on
 /// return.
 ///
@@ -215,11 +222,10 @@ pub fn remove_history_of<D: Disk>(
 ) -> Result<(), StoreError> {
     let names = disk.list().map_err(io_error("listing", "the data directory"))?;
     let mut gone = 0;
-    for name in names.iter().filter(|name| {
-        store_of(name)
-            .or_else(|| store_of_copy(name))
-            .is_some_and(&is_given_up)
-    }) {
+    for name in names
+        .iter()
+        .filter(|name| store_of_file(name).is_some_and(&is_given_up))
+    {
         disk.remove(name).map_err(io_error("removing", name))?;
         gone += 1;
     }
