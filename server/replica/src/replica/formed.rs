@@ -387,6 +387,7 @@ impl Formed {
                 }
                 Work::LogRead => out.log_reads.current(),
                 Work::SnapshotRead => out.snapshot_reads.current(),
+                Work::SnapshotWrite => self.receiving.part_in_progress(core),
             };
             core.waits.follow(now, work, step.filter(|_| core.mode().applies));
         }

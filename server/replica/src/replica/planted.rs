@@ -304,6 +304,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower whose disk hangs accepts calls and watches (R160)",
     ),
     (
+        "hanging_snapshot_keeps_its_clients",
+        "a follower whose disk hangs during a snapshot accepts calls and watches (R160)",
+    ),
+    (
         "gate_closes_on_a_forecast",
         "a follower whose log is stuck sends its clients away, although it still applies entries (R160)",
     ),

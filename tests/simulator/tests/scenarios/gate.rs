@@ -7,7 +7,7 @@ use raftkv_protocol::{Consistency, ErrorCode, KeySpan, Request, WatchRequest};
 
 use super::steps::{
     Cluster, Moves, add_held, assert_refuses_at_once, code, config, ends_of_watches, found, get, has, joiner,
-    name, put, three_and, write,
+    name, put, ready, three_and, write, write_many,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -228,6 +228,28 @@ fn r160_a_follower_whose_disk_hangs_closes_its_gate_until_the_disk_returns() {
 
     cluster.resume_disk(stalled);
     cluster.run_until("all nodes are ready", Cluster::all_ready);
+    wait_for(&mut cluster, stalled, Gate::Open);
+    write(&mut cluster, stalled, "after");
+}
+
+#[test]
+fn r160_a_follower_whose_disk_hangs_during_a_snapshot_closes_its_gate() {
+    let mut cluster = ready(13);
+    let (leader, stalled) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.isolate(stalled);
+    write_many(&mut cluster, &[leader], 100);
+    cluster.run_for(SECOND);
+    // Its log has nothing to write, so only the snapshot notices the disk.
+    let is_part = |input: &Input| matches!(input, Input::PartTaken { .. });
+    cluster.slow_down(stalled, is_part, 20 * SECOND);
+    cluster.rejoin(stalled);
+    cluster.run_until("it gets a snapshot", |cluster| cluster.parts > 0);
+    cluster.run_for(6 * SECOND);
+    assert_eq!(gate(&cluster, stalled), Gate::Stalled);
+    assert_refuses_at_once(&mut cluster, stalled, ErrorCode::NotServing);
+
+    cluster.slow_down(stalled, is_part, Duration::ZERO);
+    cluster.run_for(15 * SECOND);
     wait_for(&mut cluster, stalled, Gate::Open);
     write(&mut cluster, stalled, "after");
 }

@@ -10,7 +10,8 @@
 //! | [`Work::SnapshotRead`] | `snapshot out` | A follower that needs a snapshot does not catch up. |
 //!
 //! The other workers and jobs serve only their own node, so another leader would cure nothing. If one of them
-//! blocks a worker of the table, that wait is measured.
+//! blocks a worker of the table, that wait is measured. So is [`Work::SnapshotWrite`] of the worker `snapshot in`, because a
+//! follower that waits for it must send its clients away.
 
 use std::time::Duration;
 
@@ -41,16 +42,18 @@ pub(crate) enum Work {
     Scan,
     LogRead,
     SnapshotRead,
+    SnapshotWrite,
 }
 
 impl Work {
-    pub(crate) const ALL: [Work; 6] = [
+    pub(crate) const ALL: [Work; 7] = [
         Work::LogWrite,
         Work::Apply,
         Work::Flush,
         Work::Scan,
         Work::LogRead,
         Work::SnapshotRead,
+        Work::SnapshotWrite,
     ];
 
     /// Name for operators.
@@ -62,6 +65,7 @@ impl Work {
             Work::Scan => "the scan of a range",
             Work::LogRead => "a read of its log",
             Work::SnapshotRead => "the read of a snapshot",
+            Work::SnapshotWrite => "the write of a snapshot",
         }
     }
 }
@@ -145,7 +149,8 @@ impl Waits {
     pub(crate) fn holds_up_entries(&self, now: Time, margin: Duration) -> bool {
         let waited =
             |work: Work| self.steps[work as usize].map_or(Duration::ZERO, |(_, since)| now.since(since));
-        let (log, apply) = (waited(Work::LogWrite), waited(Work::Apply));
+        let log = waited(Work::LogWrite);
+        let apply = waited(Work::Apply).max(waited(Work::SnapshotWrite));
         (apply >= margin || mutant("gate_closes_on_a_forecast")) && log.max(apply) >= self.limit + margin
     }
 

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{RaftBody, RaftMessage, SnapshotProgress};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{
     self as raft, Install, ReplicationSession, SnapshotOffer, SnapshotVerdict, Time, WriteNumber,
 };
@@ -27,6 +27,8 @@ pub(crate) struct Receiving {
     installing: Option<(WriteNumber, SnapshotOffer, SnapshotNumber)>,
     /// Set if the last snapshot did not fit on the disk.
     waiting: Option<Waiting>,
+    /// Number of parts that the worker has finished.
+    parts_taken: u64,
 }
 
 /// Content of a complete snapshot that the core has accepted. This node uses it as its state from now on. It is
@@ -114,6 +116,16 @@ impl Receiving {
         self.current.is_some() || self.installing.is_some()
     }
 
+    /// Number of the part that is being stored, if the node cannot catch up without it.
+    pub(crate) fn part_in_progress(&self, core: &Core) -> Option<u64> {
+        let is_awaited = |it: &Incoming| it.is_taking && core.applied() < it.offer.last.index;
+        planted!("hanging_snapshot_keeps_its_clients" => return None);
+        self.current
+            .as_ref()
+            .is_some_and(is_awaited)
+            .then_some(self.parts_taken)
+    }
+
     /// Returns whether the snapshot that the node needs did not fit.
     pub(crate) fn lacks_snapshot(&self, core: &Core) -> bool {
         self.waiting.is_some_and(|waiting| waiting.lasts(core))
@@ -171,6 +183,7 @@ impl Receiving {
         taken: PartOutcome,
         out: &mut Outbox,
     ) -> Option<NewState> {
+        self.parts_taken += 1;
         let Some(incoming) = self.current.as_mut().filter(|it| it.is(from, snapshot)) else {
             mark("part of a former snapshot dropped");
             return None;
