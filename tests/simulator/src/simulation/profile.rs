@@ -34,6 +34,8 @@ pub struct Profile {
     plan: Option<Value>,
     /// Further steps.
     steps: Vec<Series>,
+    /// See [`Profile::one_in`].
+    one_in: Option<u64>,
 }
 
 /// A load or a fault that only some runs have.
@@ -156,6 +158,12 @@ impl Profile {
     #[must_use]
     pub fn run(&self, seed: u64, options: Options) -> Outcome {
         run(&self.scenario(seed).expect("the profile was checked"), options)
+    }
+
+    /// Returns N if at least one in N seeds must find each planted bug of this profile.
+    #[must_use]
+    pub fn one_in(&self) -> u64 {
+        self.one_in.unwrap_or(5)
     }
 
     /// Returns whether a run has a part: as drawn, unless the profile lists the parts.

@@ -9,11 +9,8 @@ use super::profile::{Profile, in_tests};
 use super::run::{Options, Outcome, run};
 use super::sweep::{self, Sweep};
 
-/// A profile must find its bug within this number of seeds, from any first seed.
-pub const MOST_SEEDS: u64 = 50;
-
-/// The share of seeds in which a profile must find its bug. It then misses [`MOST_SEEDS`] once in 70,000 times.
-pub const LEAST_RATE: f64 = 0.2;
+/// A profile gets this multiple of the seeds that it may need on average. By chance, it then misses its bug at most once in 20,000 times.
+const MARGIN: u64 = 10;
 
 /// One line of the table.
 pub struct Row {
@@ -103,9 +100,10 @@ impl Row {
         let planted = || Options::with(Some(self.bug));
         let (place, control) = match &self.reproducer {
             Reproducer::Profile(profile) => {
-                let mut seeds = first_seed..first_seed + MOST_SEEDS;
+                let most_seeds = MARGIN * profile.one_in();
+                let mut seeds = first_seed..first_seed + most_seeds;
                 let seed = seeds.find(|seed| self.is_shown_by(&profile.run(*seed, planted())));
-                let seed = seed.ok_or(format!("survives {MOST_SEEDS} seeds from {first_seed}"))?;
+                let seed = seed.ok_or(format!("survives {most_seeds} seeds from {first_seed}"))?;
                 (format!("seed {seed}"), profile.run(seed, Options::default()))
             }
             Reproducer::Sweep(sweep) => {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
-use raftkv_simulator::simulation::reproducers::{self, LEAST_RATE, Reproducer, Row};
+use raftkv_simulator::simulation::reproducers::{self, Reproducer, Row};
 use raftkv_simulator::simulation::speed::thread_cpu_seconds;
 use raftkv_simulator::simulation::{in_parallel, mutants, run_seed};
 
@@ -56,7 +56,7 @@ pub(crate) fn measure_rates(seeds: u64, arguments: &Arguments) -> Result<bool, S
         let measure = |seeds| {
             let (shown, others) = row.count(profile, arguments.first_seed..arguments.first_seed + seeds);
             let text = format!("{shown} of {seeds}; other invariants: {others:?}");
-            match shown as f64 >= LEAST_RATE * seeds as f64 {
+            match shown * profile.one_in() >= seeds {
                 true => Ok(text),
                 false => Err(text),
             }

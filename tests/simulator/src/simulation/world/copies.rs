@@ -175,7 +175,10 @@ impl World {
 
     pub(super) fn run_copy(&mut self, slot: usize, on: usize, for_us: Micros) -> Option<()> {
         let copy = self.disasters.copies.get(&slot)?.clone();
-        let has_moved = self.slot_of(&copy.address).is_none();
+        // A node that has lost its disk may have done so before the cluster stored its move.
+        let has_moved = self.slot_of(&copy.address).is_none()
+            && (self.machines[slot].identity == copy.identity
+                || self.observer.was_removed(raftkv_raft::NodeId(copy.identity.0)));
         let is_in_place = self.machines[slot].address == copy.address;
         ((has_moved || is_in_place) && self.may_risk(Risk::SecondProcess(&copy))).then_some(())?;
         let name = self.machines[slot].name.clone();

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use raftkv_core::data_directory::fence;
-use raftkv_protocol::{CheckedCommand, Command, Condition, Limits, Request};
+use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Condition, Limits, Request};
 use raftkv_raft::RoleName;
 use raftkv_raft::simulation::mark;
 
@@ -236,7 +236,10 @@ impl World {
         let slots =
             Vec::from_iter((self.scenario.plan.nodes..MOST_MACHINES).filter(|slot| on.contains(*slot)));
         // An empty node without peers would take the place of the member, as it should.
-        (slots.len() > 1 && self.may_displace(node)).then_some(())?;
+        // So would any empty node in a cluster of an older version, whose calls do not tell its addresses.
+        let version = self.machines[node].process.as_ref()?.node.info().cluster_version;
+        (slots.len() > 1 && version == Some(ClusterVersion::HIGHEST) && self.may_displace(node))
+            .then_some(())?;
         for slot in &slots {
             let for_us = if *slot == slots[0] {
                 for_us

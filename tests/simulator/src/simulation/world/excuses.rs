@@ -19,9 +19,9 @@ const FULL: &str = "no storage space";
 
 /// Returns whether an error is about a file that must wait for space.
 fn is_of_large_file(error: &str) -> bool {
-    [".raftlog", ".events", ".images"]
-        .iter()
-        .any(|ending| error.contains(ending))
+    // An empty file replaces each damaged one.
+    let endings = [".raftlog", ".events", ".images"];
+    endings.iter().any(|ending| error.contains(ending)) && !error.contains("replacing")
 }
 
 impl Machine {

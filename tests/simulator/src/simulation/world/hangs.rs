@@ -126,6 +126,26 @@ impl World {
             mark("hangs: a cluster had to come to rest beside a hanging thread");
             return Some(core);
         }
+        self.end_hangs();
+        None
+    }
+
+    /// Returns whether all followers lag behind a leader that cannot read what they lack (docs/reference/nodes.md).
+    pub(super) fn has_no_successor(&self) -> bool {
+        let process = self
+            .leader()
+            .and_then(|slot| self.machines[slot].process.as_ref());
+        let parts = process.and_then(|process| process.hang.as_ref().zip(process.node.raft()));
+        parts.is_some_and(|(hang, raft)| {
+            let mut voters = raft
+                .peer_progress()
+                .filter(|peer| raft.configuration().is_voter(peer.peer));
+            matches!(hang.thread, Thread::LogReader | Thread::SnapshotOut)
+                && voters.all(|peer| peer.matched < Some(raft.last().index))
+        })
+    }
+
+    pub(super) fn end_hangs(&mut self) {
         for machine in &mut self.machines {
             let hang = machine.process.as_mut().and_then(|process| process.hang.take());
             for happening in hang.into_iter().flat_map(|hang| hang.waiting) {
@@ -133,7 +153,6 @@ impl World {
                 self.queue.push(self.now, happening);
             }
         }
-        None
     }
 
     /// Returns the time in which leadership must have left all nodes with a hang.

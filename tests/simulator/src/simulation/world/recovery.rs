@@ -117,6 +117,7 @@ impl World {
     /// Makes a new cluster on a stopped machine, from its directory or from the backup. On a further machine it is a test.
     pub(super) fn make_new_cluster(&mut self, slot: usize, source: Source, supersedes: bool) {
         self.repair_machine(slot);
+        self.upgrades.use_new_build(slot);
         let data = match source {
             Source::Directory => self.fold_log(slot),
             Source::Backup => self.load_backup(slot),

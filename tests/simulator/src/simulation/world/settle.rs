@@ -18,6 +18,8 @@ use crate::simulation::trace::Traced;
 const LONGEST_KEY_TTL_MS: u64 = 5_000;
 /// Time until a node that returned under another address participates, with a margin.
 const MOVED_US: Micros = 7_000_000;
+/// Time after which a snapshot that did not fit is first tried again (docs/operations/full-disk.md).
+const SNAPSHOT_AGAIN_US: Micros = 30_000_000;
 /// Interval between checks whether the cluster has come to rest.
 const LOOK_EVERY_US: Micros = 100_000;
 
@@ -247,7 +249,17 @@ impl World {
         let moves = if is_moving { MOVED_US } else { 0 };
         // A request for the state that was sent before the healing can take its longest time-out.
         let repairs = 200 * plan.raft.election_timeout_us * Micros::from(self.has_damaged());
+        // A node that has not seen its free space grow tries a snapshot again after a delay that doubles.
+        let processes = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.process.as_ref());
+        let shortages = processes.map(|process| process.snapshots.shortages).max();
+        let snapshots = shortages
+            .filter(|count| *count > 0)
+            .map_or(0, |count| SNAPSHOT_AGAIN_US << count.min(5));
         elections
+            + snapshots
             + clients
             + moves
             + repairs
@@ -315,6 +327,11 @@ impl World {
             (Some(_), None) if self.now >= until && self.is_beyond_repair(&core) => {
                 (self.is_quorum_lost, self.is_over) = (true, true);
                 return;
+            }
+            (Some(_), None) if self.now >= until && self.has_no_successor() => {
+                self.end_hangs();
+                self.settling = None;
+                return self.settle_with(self.good_members());
             }
             (Some((invariant, what)), None) if self.now >= until => {
                 self.observer.violate(invariant, None, what);

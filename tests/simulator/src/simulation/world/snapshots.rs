@@ -25,6 +25,8 @@ pub(super) struct Snapshots {
     pub(super) received: ReceivedStores<SimulatedDirectory>,
     /// The installed store, until the removal of the earlier ones begins.
     pub(super) installed: Option<StoreNumber>,
+    /// Number of snapshots that did not fit.
+    pub(super) shortages: u32,
 }
 
 impl Snapshots {
@@ -35,6 +37,7 @@ impl Snapshots {
             received: incoming.received(),
             incoming: Arc::new(Mutex::new(incoming)),
             installed: None,
+            shortages: 0,
         }
     }
 
@@ -195,6 +198,7 @@ impl World {
         let Input::PartTaken { taken, .. } = &input else {
             return self.handle(id, input);
         };
+        process.snapshots.shortages += u32::from(matches!(taken, PartOutcome::NoRoom));
         if let PartOutcome::Whole(state) = taken
             && let Some(received) = process.snapshots.received.get(state.store)
             // The state for an older copy that has elected itself is from another history.

@@ -96,7 +96,8 @@ impl World {
         }
         match message {
             Message::Node(NodeMessage::Original { copy, .. }) => {
-                heard.is_known_copy |= heard.incarnation == Some(*copy);
+                // Members that have just started can welcome a copy before its original answers. They then decide between the two.
+                heard.is_known_copy |= heard.incarnation == Some(*copy) && !node.mode().votes;
             }
             Message::Node(NodeMessage::Copy(copy)) if node.mode().votes => {
                 heard.copies.entry(copy.address.clone()).or_default();

@@ -77,6 +77,11 @@ impl Upgrades {
         }
     }
 
+    /// Gives a machine the new build for good, because a recovery or a restore with this code writes the highest version.
+    pub(super) fn use_new_build(&mut self, slot: usize) {
+        (self.highest[slot], self.has_tried_to_raise) = (ClusterVersion::HIGHEST, true);
+    }
+
     pub(super) fn is_old(&self, slot: usize) -> bool {
         self.highest[slot] < ClusterVersion::HIGHEST
     }
@@ -155,11 +160,15 @@ impl World {
                 .entries
                 .iter()
                 .for_each(|entry| self.check_members(slot, entry)),
+            // The sender cannot know if another node has just taken that address.
             Output::Forward {
                 to,
                 request: Request::RaiseClusterVersion,
                 ..
-            } if self.slot_of(to).is_some_and(|to| self.upgrades.is_old(to)) => {
+            } if self
+                .slot_of(to)
+                .is_some_and(|to| self.upgrades.is_old(to) && !self.machines[to].is_moving) =>
+            {
                 self.observer.violate(
                     "I28",
                     Some(slot),

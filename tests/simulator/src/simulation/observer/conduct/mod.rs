@@ -46,7 +46,7 @@ impl Conduct {
             leading: leading::Leading::default(),
             requests: requests::Requests::default(),
             space: space::Space::default(),
-            retention: retention::Retention::new(now),
+            retention: retention::Retention::new(node, now),
             polled_at: now,
         }
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftkv_core::internal::{Input, Output, Replica};
-use raftkv_core::store::ImmutableMemtable;
+use raftkv_core::store::{ImmutableMemtable, StoreNumber};
 use raftkv_protocol::{ClusterVersion, Command, Request, Revision, decode_command};
 use raftkv_raft::{Entry, EntryKind, RoleName, Time};
 
@@ -14,7 +14,8 @@ use super::space::Space;
 /// Time after which silent voters count as low, if another one is (R104).
 const SILENCE_TOLERATED: Duration = Duration::from_secs(60);
 
-/// Memtables without events that history may list: the flushed one, the active one, and one that a trim refers to.
+/// Memtables without events that history may gain: the flushed one, the active one, and one that a trim refers to. It can begin with
+/// more, because each recovery leaves one that records its gap in the revisions.
 const MOST_EMPTY_MEMTABLES: usize = 3;
 
 /// The most that an entry takes in the log beyond its payload.
@@ -39,12 +40,15 @@ struct Frozen {
 
 pub(super) struct Retention {
     started_at: Time,
+    /// The last entry of the log at the start. Each file of that log counts as many writes, so its replay can flush often.
+    replays_through: u64,
     volume_bytes: u64,
-    /// The events and the bytes of history after the last flush, and its memtables without events.
+    /// The events and the bytes of history after the last flush.
     history: (u64, u64),
-    empty_memtables: usize,
-    /// Whether the cluster version of the latest flush lets it drop those.
-    drops_empty_history: bool,
+    /// A store, and its memtables without events after its first flush and after its last one.
+    empty_memtables: Option<(StoreNumber, usize, usize)>,
+    /// The store of the latest flush, if its cluster version lets it drop those.
+    drops_empty_history: Option<StoreNumber>,
     /// Whether a client has asked this node for a trim.
     is_trim_asked: bool,
     largest_payload_bytes: u64,
@@ -57,13 +61,14 @@ fn is_trim(payload: &[u8]) -> bool {
 }
 
 impl Retention {
-    pub(super) fn new(now: Time) -> Retention {
+    pub(super) fn new(node: &Replica, now: Time) -> Retention {
         Retention {
             started_at: now,
+            replays_through: node.raft().map_or(0, |raft| raft.last().index.get()),
             volume_bytes: u64::MAX,
             history: (0, 0),
-            empty_memtables: 0,
-            drops_empty_history: false,
+            empty_memtables: None,
+            drops_empty_history: None,
             is_trim_asked: false,
             largest_payload_bytes: 0,
             frozen: None,
@@ -74,14 +79,16 @@ impl Retention {
     pub(super) fn note(&mut self, input: &Input) {
         match input {
             Input::FreeSpace(measurement) => self.volume_bytes = measurement.volume_bytes,
-            Input::MemtableFlushed { history, .. } => {
+            Input::MemtableFlushed { store, history, .. } => {
                 self.history = (history.events, history.bytes);
                 let empty = history
                     .memtables
                     .iter()
                     .filter(|memtable| memtable.revisions.is_none());
-                if self.drops_empty_history {
-                    self.empty_memtables = empty.count();
+                if self.drops_empty_history == Some(*store) {
+                    let count = empty.count();
+                    let known = self.empty_memtables.filter(|(of, ..)| of == store);
+                    self.empty_memtables = Some((*store, known.map_or(count, |(_, first, _)| first), count));
                 }
             }
             Input::Fetched { entries, .. } => self.note_sizes(entries),
@@ -94,13 +101,12 @@ impl Retention {
     }
 
     pub(super) fn check(&mut self, node: &Replica, now: Time, outputs: &[Output], space: &Space) -> Verdict {
-        if self.empty_memtables > MOST_EMPTY_MEMTABLES {
+        if let Some((_, first, count)) = self.empty_memtables
+            && count > first + MOST_EMPTY_MEMTABLES
+        {
             return Err((
                 "I55",
-                format!(
-                    "keeps the files of {} memtables without events",
-                    self.empty_memtables
-                ),
+                format!("keeps the files of {count} memtables without events"),
             ));
         }
         let leads = node
@@ -126,9 +132,9 @@ impl Retention {
                         return Err(("I53", what.to_owned()));
                     }
                 }
-                Output::FlushMemtable { immutable, .. } => {
-                    self.drops_empty_history =
-                        immutable.flush_metadata().cluster_version() >= ClusterVersion::V6;
+                Output::FlushMemtable { store, immutable, .. } => {
+                    let version = immutable.flush_metadata().cluster_version();
+                    self.drops_empty_history = (version >= ClusterVersion::V6).then_some(*store);
                     self.check_flush(node, now, immutable)?;
                 }
                 Output::OpenSnapshot(_) => self.needless_flushes = 0,
@@ -170,6 +176,7 @@ impl Retention {
             budget_bytes / LITTLE_OF_BUDGET / (self.largest_payload_bytes + ENTRY_OVERHEAD_BYTES);
         let is_needless = self.frozen.replace(frozen).is_some_and(|before| {
             immutable.size_bytes() < budget_bytes / LITTLE_OF_BUDGET
+                && before.applied >= self.replays_through
                 && before.oldest_kept == frozen.oldest_kept
                 && (before.applied + 1..=before.applied + few_entries).contains(&frozen.applied)
                 && now.since(before.at) < settings.retention.freeze_age / YOUNG_OF_AGE
