@@ -8,6 +8,7 @@ use std::ops::{Deref, DerefMut};
 
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::Restored;
+use raftkv_protocol::{NodeName, Urls};
 use raftkv_raft::{Entry, NodeId};
 
 use super::view::{Mirrored, NodeView};
@@ -129,6 +130,13 @@ impl Observers {
 
     pub(crate) fn set_now(&mut self, now: Micros) {
         self.all.iter_mut().for_each(|observer| observer.set_now(now));
+    }
+
+    /// Records the URLs with which a process starts. It may later enter any cluster.
+    pub(crate) fn advertises(&mut self, name: &NodeName, urls: &Urls) {
+        self.all
+            .iter_mut()
+            .for_each(|observer| observer.note_urls(name, urls));
     }
 
     /// Returns the violations of the first cluster that has any. A run stops at the first one.

@@ -341,6 +341,14 @@ impl Observer {
         });
         let lost = kept > log.len() || kept > 0 && node.durable[kept - 1] != log[kept - 1];
         let base = restored.base.index.get();
+        let is_read = |index: u64| {
+            let mut read = restored.configurations.iter();
+            read.any(|entry| entry.id.index.get() == index)
+        };
+        let mut written = node.configurations.iter().map(|(index, _)| *index);
+        let was_durable =
+            |index: u64| index <= kept as u64 && node.chain_at(index) == node.durable_chain_at(index);
+        let forgotten = written.find(|&index| index > base && was_durable(index) && !is_read(index));
         node.configurations.retain(|(index, _)| *index <= base);
         let read = restored.configurations.iter();
         let read = read.filter_map(|entry| Some((entry.id.index.get(), entry.configuration.clone()?)));
@@ -349,6 +357,18 @@ impl Observer {
             .extend(read.filter(|(index, _)| is_cut == 0 || *index > base));
         let found = log.len();
         node.log = log;
+        let mut read = restored.configurations.iter().map(|entry| entry.id);
+        let is_in_log = |id: &EntryId| {
+            let entry = node.log.get(id.index.get() as usize - 1);
+            entry.is_some_and(|entry| entry.term == id.term.0)
+        };
+        if let Some(id) = read.find(|id| id.index.get() > base && !is_in_log(id)) {
+            let what = format!("started with the configuration {id}, which is not in its log");
+            self.violate_at("I24", view, what);
+        } else if let Some(index) = forgotten.filter(|_| !lost) {
+            let what = format!("started without the configuration at {index} of its log");
+            self.violate_at("I24", view, what);
+        }
         if lost {
             self.violate_at(
                 "I8",

@@ -378,7 +378,7 @@ impl Observer {
     }
 
     /// Records the URLs with which a process starts.
-    pub(crate) fn advertises(&mut self, name: &NodeName, urls: &Urls) {
+    pub(super) fn note_urls(&mut self, name: &NodeName, urls: &Urls) {
         self.rosters.advertised.push((name.clone(), urls.clone()));
     }
 

@@ -67,6 +67,8 @@ pub(super) struct Operators {
     asked: BTreeMap<OperationId, AskedChange>,
     pub(super) roster_calls: BTreeMap<OperationId, RosterRequestSent>,
     pub(super) operations: u64,
+    /// Whether two members have moved at once. They find each other only through a third (docs/operations/members.md).
+    pub(super) has_swapped: bool,
 }
 
 impl World {
@@ -389,6 +391,7 @@ impl World {
     fn swap_addresses(&mut self, node: usize, other: usize) {
         if node != other && self.may_risk(Risk::Move(node)) && self.may_risk(Risk::Move(other)) {
             mark("operators: two members exchanged their addresses");
+            self.operators.has_swapped = true;
             let former = self.machines[node].address.clone();
             self.restart_at(node, self.machines[other].address.clone());
             self.restart_at(other, former);

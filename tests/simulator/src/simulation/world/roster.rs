@@ -126,7 +126,7 @@ impl World {
         let machine = &self.machines[slot];
         let client = format!("http://{}:{}", machine.name, 2379 + machine.life / 2);
         let urls = Urls::new(vec![url(&machine.address)], vec![client]);
-        self.observer.at(slot).advertises(&machine.name, &urls);
+        self.observer.advertises(&machine.name, &urls);
         urls
     }
 

@@ -160,7 +160,11 @@ impl World {
     }
 
     pub(super) fn needs_all_members(&self) -> bool {
-        self.may_members_change() || self.observer.has_accused() || self.has_damaged()
+        let is_moving = self.machines.iter().any(|machine| machine.is_moving);
+        self.may_members_change()
+            || self.observer.has_accused()
+            || self.has_damaged()
+            || self.operators.has_swapped && is_moving
     }
 
     /// Returns all members with intact data, or all machines if no cluster exists yet.

@@ -238,7 +238,7 @@ impl World {
                     .not_ready_because
                     .iter()
                     .any(|why| why.contains("is damaged")) => {}
-            (_, Ok(Answer::Status(status))) => self.observer.reported(id.slot, status.revision),
+            (_, Ok(Answer::Status(status))) => self.observer.at(id.slot).reported(id.slot, status.revision),
             (Some(visit), Ok(_)) => {
                 self.observer.saw(id.slot, &visit.sight, "reads");
                 self.observer.reported(id.slot, response.header.revision);
