@@ -68,6 +68,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the former machine of a moved member takes its place again (R108)",
     ),
     (
+        "reported_move_ignored",
+        "a node that has moved never finds a leader that has moved too (I20)",
+    ),
+    (
         "former_machine_without_entries_welcomed",
         "the former machine of a node that has moved right after its admission takes its place again (R108)",
     ),

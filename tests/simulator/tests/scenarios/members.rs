@@ -417,6 +417,34 @@ fn two_nodes_that_exchanged_their_addresses_find_each_other() {
     cluster.run_until("all are ready", Cluster::all_ready);
 }
 
+/// Neither of the two knows where the other is, and only the leader can record a move.
+#[test]
+fn a_moved_node_finds_a_leader_that_has_moved_in_its_absence() {
+    // The leader takes a new address, or that of the absent node.
+    for addresses in [[8, 9], [2, 1]] {
+        let mut cluster = three_and(Vec::new(), 248);
+        for machine in 0..2 {
+            let mut settings = cluster.settings(machine).clone();
+            settings.introduction.address = address(addresses[machine]);
+            cluster.kill(machine);
+            cluster.reconfigure(machine, settings);
+        }
+        cluster.start(0);
+        cluster.run_until("the first is ready", |cluster| is_ready(cluster, 0));
+        write(&mut cluster, 0, "before");
+        cluster.call(0, transfer(Some(name(1))));
+        cluster.run_until("it leads", |cluster| cluster.leader() == Some(0));
+        cluster.run_for(Duration::from_secs(1));
+        // The second node calls its own former address only until a member has welcomed it.
+        cluster.set_apart(&[[0, 1]]);
+        cluster.start(1);
+        cluster.run_for(Duration::from_secs(10));
+        cluster.set_apart(&[]);
+        cluster.run_until("all are ready", Cluster::all_ready);
+        write(&mut cluster, 1, "after");
+    }
+}
+
 /// The first log entries that a joining node receives are old, and list the former addresses of the others.
 #[test]
 fn who_learns_late_that_a_member_moved_takes_it_for_no_copy() {

@@ -90,9 +90,16 @@ impl Peers {
         let learned = core.presences.learned_addresses.keys();
         others.extend(learned.filter(|other| core.is_new(**other)));
         for other in others.into_iter().filter(|other| *other != ours.identity) {
-            // A member whose known address is this node's own may be at the stored one, which was called above.
-            let to = core.address_of(raft::NodeId(other.0));
-            if let Some(to) = to.filter(|to| **to != ours.address) {
+            let known = core.address_of(raft::NodeId(other.0));
+            // A member that has moved while this node was away cannot call it, if this node has moved too.
+            let is_silent = core.presences.address(other).is_none() && !mutant("reported_move_ignored");
+            let reported = core.presences.learned_addresses.get(&other);
+            let reported = reported.filter(|_| is_silent && reported != known);
+            for to in known
+                .into_iter()
+                .chain(reported)
+                .filter(|to| **to != ours.address)
+            {
                 self.announce(core, now, to, out);
                 Peers::report_disk(core, now, to, out);
             }
