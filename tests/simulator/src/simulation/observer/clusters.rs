@@ -128,6 +128,11 @@ impl Observers {
         self.supersedes.is_some() && self.supersedes == self.of(slot).cluster
     }
 
+    /// Returns whether the cluster of a machine has declared this one dead.
+    pub(crate) fn has_superseded(&self, slot: usize, cluster: u64) -> bool {
+        self.of(slot).supersedes == Some(cluster)
+    }
+
     pub(crate) fn set_now(&mut self, now: Micros) {
         self.all.iter_mut().for_each(|observer| observer.set_now(now));
     }

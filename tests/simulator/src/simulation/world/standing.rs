@@ -108,8 +108,9 @@ impl World {
                         .callers
                         .insert(caller.address.clone(), (caller.identity, local));
                 }
-                Occasion::Announces(_)
+                Occasion::Announces(caller)
                     if provenance == Provenance::Restored
+                        && self.observer.has_superseded(id.slot, caller.cluster.0)
                         && statement.account.term_start.is_some()
                         && !node.mode().votes =>
                 {

@@ -24,6 +24,9 @@ const ENTRY_OVERHEAD_BYTES: u64 = 300;
 /// A memtable and its entries below this fraction of their budgets are no cause for a flush.
 const LITTLE_OF_BUDGET: u64 = 4;
 
+/// On a low disk, deleted values of this fraction of the reserve cause a flush.
+const DELETED_OF_RESERVE: u64 = 32;
+
 /// A memtable is young within this fraction of its age limit. An idle node can flush after a fifth.
 const YOUNG_OF_AGE: u32 = 8;
 
@@ -168,10 +171,13 @@ impl Retention {
             oldest_kept: immutable.flush_metadata().oldest_kept,
         };
         let settings = node.settings();
-        let budget_bytes = settings
-            .store
-            .memtables_bytes
-            .min(settings.retention.freeze_log_bytes);
+        // Large values and a nearly full disk lower the budget of the memtables.
+        let budget = node.store().map_or(settings.store, |store| store.budget());
+        let budget_bytes = budget.memtables_bytes.min(settings.retention.freeze_log_bytes);
+        let budget_bytes = match settings.retention.reserve_bytes {
+            0 => budget_bytes,
+            reserve_bytes => budget_bytes.min(reserve_bytes / DELETED_OF_RESERVE),
+        };
         let few_entries =
             budget_bytes / LITTLE_OF_BUDGET / (self.largest_payload_bytes + ENTRY_OVERHEAD_BYTES);
         let is_needless = self.frozen.replace(frozen).is_some_and(|before| {
