@@ -67,6 +67,17 @@ impl Model {
         self.trims.imported = revision;
     }
 
+    /// Likewise, for a revision that has no change here. A watch can begin only after it.
+    pub(super) fn skip_past(&mut self, revision: u64) {
+        self.skip_to(revision);
+        self.trims.imported = revision + 1;
+    }
+
+    /// Returns the oldest revision from which every node must serve a watch.
+    pub fn oldest_watched(&self) -> u64 {
+        self.oldest_kept.max(self.trims.imported)
+    }
+
     /// Returns the deadline of a key's record at a revision.
     pub fn deadline_at(&self, key: &[u8], revision: u64) -> Option<u64> {
         let versions = self.keys.get(key)?;

@@ -109,7 +109,7 @@ impl Observer {
             return;
         }
         // The change that created the oldest state is discarded together with those before it.
-        let oldest_kept = self.model.oldest_kept().max(self.past_given_up + 1);
+        let oldest_kept = self.model.oldest_watched().max(self.past_given_up + 1);
         if view
             .next
             .is_none_or(|next| next >= oldest_kept && !has_unflushed_damage)
