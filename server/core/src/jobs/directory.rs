@@ -7,7 +7,7 @@ use crate::internal::Input;
 use crate::life::{Directory, release_aside, store_of_base};
 use crate::store::history::History;
 use crate::store::snapshot::store_of_file;
-use crate::store::{StoreError, StoreNumber, current_store};
+use crate::store::{StoreError, StoreNumber, current_store_again};
 
 /// Removes the files of stores that nothing uses. A failure costs only their space, until the next start.
 ///
@@ -50,7 +50,7 @@ pub fn recheck<D: Directory>(directory: D) -> Input {
 
 fn last_entry_of_intact_state<D: Directory>(directory: D) -> Result<Option<Index>, String> {
     let described = |error: StoreError| error.damage();
-    let store = current_store(directory.disk()).map_err(described)?;
+    let store = current_store_again(directory.disk()).map_err(described)?;
     let flushed = directory
         .survey_base(store)
         .map_err(|fault| fault.store_damage())?;

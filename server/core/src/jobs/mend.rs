@@ -18,7 +18,9 @@ use crate::recovery::{RecoveryError, Remains};
 use crate::store::base::{Base, BaseView};
 use crate::store::salvage::{Flushed, Lacks, Readable};
 use crate::store::snapshot::{Builder, digests_of};
-use crate::store::{FlushMetadata, StoreError, StoreNumber, current_store, flush_metadata_in, make_current};
+use crate::store::{
+    FlushMetadata, StoreError, StoreNumber, current_store_again, flush_metadata_in, make_current,
+};
 
 /// A version of the open store.
 struct Open<D: Directory> {
@@ -176,7 +178,7 @@ impl<D: Directory> Mender<D> {
 
     /// Reads all tables of the current store, unless that was done since the mend began.
     fn surveyed(&mut self, cluster: ClusterId) -> Result<&mut Unopened<D>, String> {
-        let store = current_store(self.directory.disk()).map_err(described)?;
+        let store = current_store_again(self.directory.disk()).map_err(described)?;
         if let Some(known) = self.unopened.take().filter(|known| known.store == store) {
             return Ok(self.unopened.insert(known));
         }

@@ -1,18 +1,44 @@
-//! Seals and flushes that find the disk full.
+//! Jobs on a disk that is full, or whose syncs fail.
 
 #[allow(dead_code, reason = "the tests of the store use all of it")]
 #[path = "../../../store/src/store/tests/rig.rs"]
 mod rig;
 
-use raftkv_protocol::{Condition, Record, Revision};
+use raftkv_protocol::{ClusterId, Condition, Record, Revision};
+use raftkv_raft::Index;
 
 use self::rig::{Applier, delete, put};
-use crate::internal::Input;
-use crate::jobs::StoreFiles;
+use crate::internal::{Input, MendJob, MendScope};
+use crate::jobs::{Incoming, StoreFiles, recheck};
 use crate::life::SimulatedDirectory;
 use crate::store::base::Base;
 use crate::store::history::Past;
-use crate::store::{StoreNumber, flush_metadata_in};
+use crate::store::{StoreNumber, flush_metadata_in, make_current};
+
+/// Their errors do not stop the process, as a failed sync must (R37).
+#[test]
+fn a_recheck_and_the_beginning_of_a_mend_make_no_sync() {
+    let applier = Applier::with_memtables(0);
+    let files = StoreFiles::<SimulatedDirectory> {
+        number: StoreNumber::FIRST,
+        base: applier.base().clone(),
+        history: applier.history().clone(),
+        disk: applier.disk().clone(),
+    };
+    let directory = SimulatedDirectory::new(files.disk.clone());
+    make_current(&files.disk, files.number).unwrap();
+    files.disk.fail_sync_after(0);
+    let begin = MendJob::Begin {
+        scope: MendScope::Everything,
+        cluster: ClusterId(1),
+        log_base: Index::FIRST,
+    };
+    let mut incoming = Incoming::new(directory.clone(), files.number);
+    incoming.mend(begin, &files, 0).unwrap();
+    assert_eq!(files.disk.failures(), []);
+    recheck(directory);
+    assert_eq!(files.disk.failures(), []);
+}
 
 /// Applies blind puts and deletes, whose results depend on the flushed records.
 fn write(applier: &mut Applier, round: u8) {

@@ -276,8 +276,8 @@ fn release_beyond(disk: &impl Folders, kept: usize) -> io::Result<Option<String>
         folder.remove_all(name)?;
     }
     let name = aside_name(*number);
+    // No sync follows, because its failure would have to stop the node (R37). A folder that returns can be removed again.
     disk.remove_all(&name)?;
-    disk.sync_directory()?;
     Ok(Some(name))
 }
 

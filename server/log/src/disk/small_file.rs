@@ -78,6 +78,25 @@ pub struct SmallFile {
 impl SmallFile {
     /// Reads fields and text; `None`: the file does not exist.
     pub fn read<T: DeserializeOwned>(&self, disk: &impl Disk) -> Result<Option<(T, String)>, SmallFileError> {
+        let Some(bytes) = self.bytes(disk)? else {
+            return Ok(None);
+        };
+        // The file may exist only in the page cache, if a process died between rename and sync (R36).
+        disk.sync_directory()
+            .map_err(self.failed("syncing the directory of"))?;
+        self.decode(&bytes).map(Some)
+    }
+
+    /// Like [`SmallFile::read`], for a file that this process has read or written before. It makes no sync.
+    #[doc(hidden)]
+    pub fn read_again<T: DeserializeOwned>(
+        &self,
+        disk: &impl Disk,
+    ) -> Result<Option<(T, String)>, SmallFileError> {
+        self.bytes(disk)?.map(|bytes| self.decode(&bytes)).transpose()
+    }
+
+    fn bytes(&self, disk: &impl Disk) -> Result<Option<Vec<u8>>, SmallFileError> {
         let file = match disk.open(self.name) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -87,10 +106,7 @@ impl SmallFile {
         let mut bytes = vec![0; length.min(MAX_FILE_BYTES as u64 + 1) as usize];
         file.read_exact_at(&mut bytes, 0)
             .map_err(self.failed("reading"))?;
-        // The file may exist only in the page cache, if a process died between rename and sync (R36).
-        disk.sync_directory()
-            .map_err(self.failed("syncing the directory of"))?;
-        self.decode(&bytes).map(Some)
+        Ok(Some(bytes))
     }
 
     /// Durably replaces the file. A crash at any point leaves the old file or the new one. The temporary file

@@ -138,6 +138,8 @@ pub use records::record::{
 };
 pub use records::wall_clock::{BeforeFirstRecord, WallClock, WallTime};
 pub use rules::EXPIRIES_PER_ENTRY;
+#[doc(hidden)]
+pub use snapshot::pointer::current_store_again;
 pub use snapshot::pointer::{current_store, make_current};
 pub use tables::auth::{AuthState, StoredLimit, User};
 #[doc(hidden)]
