@@ -146,9 +146,14 @@ impl<V: BaseView, F: DiskFile> Source<V, F> {
         history: &History<D>,
     ) -> Result<Option<Bytes>, StoreError> {
         let part = self.part(position);
-        let is_given_up = |error: &StoreError| history.give_up(error, &self.view).is_some();
-        self.damage.take_if(|error| is_given_up(error));
-        part.or_else(|error| if is_given_up(&error) { Ok(None) } else { Err(error) })
+        let give_up = |error: &StoreError| history.give_up(error, &self.view);
+        // The node may have dropped the file since, and kept the older history that this snapshot now omits.
+        let omitted = self
+            .damaged
+            .map(|number| self.files[number as usize].last_revision());
+        self.damage
+            .take_if(|error| give_up(error).is_some_and(|oldest_kept| Some(oldest_kept) >= omitted));
+        part.or_else(|error| give_up(&error).map(|_| None).ok_or(error))
     }
 
     fn verify_tables(&self, first: &[u8], last: Option<&[u8]>) -> Result<(), StoreError> {

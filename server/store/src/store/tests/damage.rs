@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use raftkv_protocol::{Condition, Revision, Shape};
+use raftkv_protocol::{ClusterVersion, Command, Condition, Revision, Shape};
 
 use super::rig::{Applier, put};
 use crate::disk::simulated::WriteFault;
@@ -323,6 +323,30 @@ fn a_start_gives_up_damaged_and_missing_files_also_after_a_crash_in_that() {
             assert_eq!(last_refused(&applier), last, "{name}, {calls} calls");
         }
     }
+}
+
+#[test]
+fn a_snapshot_reports_the_damage_of_a_file_that_its_node_has_dropped_meanwhile() {
+    let mut applier = written();
+    applier.raise_to(ClusterVersion::HIGHEST);
+    let flush = |applier: &mut Applier| {
+        applier.apply(LAST, &Command::Tick);
+        applier.freeze();
+        applier.flush_memtable();
+    };
+    // The fifth memtable has no changes.
+    (4..=5).for_each(|_| flush(&mut applier));
+    let mut source = applier.source();
+    let name = file(5, "images");
+    applier.disk().flip_bit(&name, 24, 0).unwrap();
+    flush(&mut applier);
+    let flushed = flush_metadata_in(&applier.base().view().unwrap()).unwrap();
+    applier.history().drop_empty(&flushed.unwrap()).unwrap();
+
+    let first_file = Position::File { number: 0, offset: 0 };
+    source.part_repairing(&first_file, applier.history()).unwrap();
+    assert_eq!(applier.history().oldest_kept(), Revision(1));
+    assert!(source.take_damage().is_some());
 }
 
 #[test]
