@@ -67,15 +67,11 @@ impl Model {
         self.trims.imported = revision;
     }
 
-    /// Likewise, for a revision that has no change here. A watch can begin only after it.
-    pub(super) fn skip_past(&mut self, revision: u64) {
-        self.skip_to(revision);
-        self.trims.imported = revision + 1;
-    }
-
-    /// Returns the oldest revision from which every node must serve a watch.
+    /// Returns the oldest revision from which every node must serve a watch. A snapshot can lack the change at which a compaction
+    /// or an import has cut the history (docs/applications/history.md).
     pub fn oldest_watched(&self) -> u64 {
-        self.oldest_kept.max(self.trims.imported)
+        let cut = self.trims.compacted.unwrap_or(0).max(self.trims.imported);
+        self.oldest_kept.max(cut + 1)
     }
 
     /// Returns the deadline of a key's record at a revision.
@@ -101,8 +97,8 @@ impl Model {
     /// Returns whether every node must accept a watch of `span` from revision `from`, whatever it has trimmed.
     pub fn must_resume(&self, span: &KeySpan, from: u64) -> bool {
         self.trims.unknown_through.is_some_and(|unknown| unknown < from)
-            && self.trims.compacted <= Some(from)
-            && self.trims.imported <= from
+            && self.trims.compacted < Some(from)
+            && self.trims.imported < from
             && self.changes_of(span, from, self.revision).next().is_none()
     }
 }

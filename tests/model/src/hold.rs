@@ -141,7 +141,7 @@ impl Model {
                     .into_iter()
                     .for_each(|change| self.replay_change(change));
                 if through.0 > self.revision {
-                    self.skip_past(through.0);
+                    self.skip_to(through.0);
                 }
             }
             Replay::Part { number, changes, .. } => {

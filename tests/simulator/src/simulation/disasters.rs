@@ -238,6 +238,12 @@ impl Drawing<'_> {
             self.rng.u8(..3) == 0,
             log_uniform(&mut self.rng, 1_000, 3_000_000),
         );
+        // A survivor with damaged files has no cluster to show, and must still prevent a new one.
+        if self.rng.u8(..3) == 0 {
+            let node = self.plan.nodes - 1;
+            self.push(Action::BitRot { node });
+            self.crash(node, 1_000);
+        }
         self.then(Disaster::LoseDisks {
             nodes,
             knows_members,

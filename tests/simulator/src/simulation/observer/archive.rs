@@ -64,6 +64,15 @@ impl Observer {
                     archive.place = None;
                     Ok(())
                 }
+                // A node that has found damage in its latest changes has no history at all until its next flush.
+                ErrorCode::Compacted
+                    if place.is_none()
+                        && archive
+                            .floor
+                            .is_some_and(|floor| floor.revision < self.past_given_up) =>
+                {
+                    Ok(())
+                }
                 ErrorCode::Compacted
                 | ErrorCode::FutureRevision
                 | ErrorCode::BadRequest

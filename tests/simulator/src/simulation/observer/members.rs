@@ -48,6 +48,38 @@ impl Observer {
         Some(self.views[view].slot)
     }
 
+    /// Returns whether the last configuration in a node's log has been overwritten by a committed entry.
+    pub(crate) fn has_lost_configuration(&self, slot: usize) -> bool {
+        let node = &self.views[self.current[slot]];
+        node.configurations.last().is_some_and(|(index, _)| {
+            let decided = self.decided.get(*index as usize - 1);
+            decided.is_some_and(|chain| node.chain_at(*index) != Some(*chain))
+        })
+    }
+
+    /// Checks a notice of removal, which is final. A leaving voter may still be needed for an election (R58).
+    pub(crate) fn tells_removed(&mut self, slot: usize, identity: NodeId) {
+        if self
+            .decided_configuration()
+            .is_some_and(|decided| decided.is_member(identity))
+        {
+            let what = format!("tells {identity} that it was removed, before that is committed");
+            self.violate("I25", Some(slot), what);
+        }
+    }
+
+    /// Checks the configuration that a node takes for committed.
+    pub(crate) fn applies_configuration(&mut self, slot: usize, applied: &Configuration) {
+        if !self
+            .decided_configurations
+            .iter()
+            .any(|(_, decided)| **decided == *applied)
+        {
+            let what = format!("takes {applied:?} for committed");
+            self.violate("I24", Some(slot), what);
+        }
+    }
+
     /// Returns whether a node was a member and has been removed.
     pub(crate) fn was_removed(&self, identity: NodeId) -> bool {
         was_removed(&self.decided_configurations, identity)

@@ -4,6 +4,14 @@ use raftkv_protocol::{RaftBody, RaftMessage};
 
 use super::Observer;
 
+/// The numbers of the heartbeats that a leader has sent in one term.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Rounds {
+    term: u64,
+    first: u64,
+    last: u64,
+}
+
 impl Observer {
     /// Checks a consensus message. Everything it states must follow from the data that a power failure would
     /// leave.
@@ -90,6 +98,9 @@ impl Observer {
             let what = format!("announces the commit index {commit}, which it has not reached");
             self.violate_at("I9", view, what);
         }
+        if let RaftBody::Heartbeat { round, .. } = message.body {
+            self.check_round(view, message.term, round);
+        }
         // A follower trusts the commit index of a heartbeat without comparing any entry (R21).
         if let RaftBody::Heartbeat { commit: Some(_), .. } = message.body
             && let Some(&peer) = self.by_identity.get(&message.to.0)
@@ -100,6 +111,31 @@ impl Observer {
                 message.to
             );
             self.violate_at("I9", view, what);
+        }
+    }
+
+    /// Checks that a leader does not repeat a round of its previous term. An older release answers a late heartbeat in
+    /// its present term, so that answer would confirm a read (R93).
+    fn check_round(&mut self, view: usize, term: u64, round: u64) {
+        let [previous, latest] = self.rounds.entry(view).or_default();
+        if latest.term != term {
+            let first = round;
+            *previous = std::mem::replace(
+                latest,
+                Rounds {
+                    term,
+                    first,
+                    last: round,
+                },
+            );
+        }
+        latest.last = round;
+        if previous.term != 0 && (previous.first..=previous.last).contains(&round) {
+            let what = format!(
+                "repeats the round {round} of term {} in term {term}",
+                previous.term
+            );
+            self.violate_at("I16", view, what);
         }
     }
 

@@ -165,6 +165,8 @@ pub(crate) struct Observer {
     refused: BTreeSet<(usize, u64, u64, u64)>,
     model: Model,
     rosters: roster::Rosters,
+    /// For each view, the rounds of the last two terms in which it has led.
+    rounds: HashMap<usize, [messages::Rounds; 2]>,
     rejoins: rejoins::Rejoins,
     confirmations: confirmations::Confirmations,
     /// Highest revision up to which history was discarded for lack of space, or by a trim whose entry a
@@ -231,6 +233,7 @@ impl Observer {
             refused: BTreeSet::new(),
             model: Model::new(cluster_version_in),
             rosters: roster::Rosters::default(),
+            rounds: HashMap::new(),
             rejoins: rejoins::Rejoins::default(),
             confirmations: confirmations::Confirmations::default(),
             past_given_up: 0,

@@ -97,7 +97,7 @@ impl World {
         if let Some(repair) = &repair {
             process.is_giving_up |= !repair.is_done;
         }
-        if process.is_giving_up {
+        if process.is_giving_up || repair.is_some() {
             // The oldest revision is refused too while its memtable is not flushed.
             self.observer
                 .at(id.slot)

@@ -1,6 +1,7 @@
 //! The data directory of a machine, on which the real loop of a start runs.
 
 use raftkv_core::life::{self, Fault, Opened, Purpose, SimulatedDirectory};
+use raftkv_core::store::history::store_of;
 use raftkv_protocol::NodeId;
 
 use super::World;
@@ -27,6 +28,7 @@ impl World {
             purpose,
             has_contacts,
         };
+        let former_history = machine.left.as_ref().map(|_| machine.history_files());
         let opened = machine.open(&settings, fresh);
         // A crash within the repair of history can leave a part of the loss.
         let has_discarded = opened
@@ -45,6 +47,13 @@ impl World {
             self.observer.violate("I20", Some(slot), what);
         }
         let opened = opened?;
+        if opened.restored.is_none()
+            && former_history.is_some_and(|count| count > 0)
+            && machine.history_files() == 0
+        {
+            let what = "deletes its former state before it has a new one".to_owned();
+            self.observer.violate("I37", Some(slot), what);
+        }
         machine.forget_repaired_files();
         machine.base = opened.base.clone();
         machine.lost_history_before = machine.lost_history_before.or(opened.history_lost_before);
@@ -53,6 +62,14 @@ impl World {
 }
 
 impl Machine {
+    /// Counts the files of history, also those that have been moved aside.
+    fn history_files(&self) -> usize {
+        let paths = self.disk.durable_image().files.into_keys();
+        paths
+            .filter(|path| path.rsplit('/').next().and_then(store_of).is_some())
+            .count()
+    }
+
     fn open(
         &mut self,
         settings: &life::Settings,

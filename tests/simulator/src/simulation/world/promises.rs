@@ -128,8 +128,10 @@ impl World {
         let changes = Vec::from_iter(self.asked_changes().chain(change));
         for change in &changes {
             if let Shrinking::Switch(slots) = change {
-                let voters = slots.iter().filter_map(|slot| self.member_in(*slot));
-                possible.push(Configuration::of_voters(voters));
+                let mut switched =
+                    Configuration::of_voters(slots.iter().filter_map(|slot| self.member_in(*slot)));
+                switched.learners = members.difference(&switched.voters).copied().collect();
+                possible.push(switched);
             }
         }
         for change in &changes {

@@ -10,6 +10,7 @@ use std::error::Error;
 use raftkv_core::data_directory::{fence, origin};
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::life::Purpose;
+use raftkv_core::membership::Membership;
 use raftkv_core::recovery::{
     self, Moment, RecoveryError, StateFiles, Succession, Successor, configuration_at,
 };
@@ -197,6 +198,14 @@ impl World {
         let stored = flushed
             .and_then(|flushed| flushed.bootstrap)
             .ok_or(RecoveryError::Nothing)?;
+        let (_, roster) = Membership::decode_with_roster(&stored.payload)?;
+        if !supersedes && !roster.superseded().is_empty() {
+            let what = format!(
+                "supersedes {:?}, against the operator's choice",
+                roster.superseded()
+            );
+            self.observer.violate("I52", Some(slot), what);
+        }
         let entry_at = |term, index| Entry {
             payload: stored.payload.clone(),
             ..configuration_at(EntryId { term, index }, &begun.membership)

@@ -42,6 +42,8 @@ impl World {
                 machine.is_rotten = true
             }
             Restart::Recheck | Restart::Mended => {}
+            // A copy that counts as a move has lost what its original has acknowledged since.
+            Restart::Behind if machine.runs_a_copy() => self.is_over = true,
             _ if machine.is_rotten => {}
             _ => {
                 let what = format!("gives up a data directory that is intact: {reason:?}");

@@ -67,6 +67,7 @@ fn job_on<S: Send + 'static>(
         Ok::<_, StoreError>((work(&mut state, &mut incidents)?, incidents))
     };
     Job::new(mean_us, work, move |world, (input, incidents)| {
+        world.follow_history(id);
         for incident in incidents {
             world.snapshot_incident(id, incident);
         }

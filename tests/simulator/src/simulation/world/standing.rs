@@ -10,7 +10,7 @@ use raftkv_core::data_directory::fence;
 use raftkv_core::internal::{FOUNDING_WAIT, Fence, Output, Replica};
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::WarningKind;
-use raftkv_protocol::internal::{FenceCause, Message, NodeMessage, Occasion};
+use raftkv_protocol::internal::{Condition, FenceCause, Message, NodeMessage, Occasion};
 use raftkv_protocol::{
     Address, ClusterVersion, Member, MembershipMessage, MembershipStatus, NodeId, PeerMessage, RaftBody,
 };
@@ -45,6 +45,8 @@ pub(super) struct Heard {
     copies: BTreeMap<Address, bool>,
     /// The members that have called it while it had no log, with their last call.
     callers: BTreeMap<Address, (NodeId, Time)>,
+    /// Likewise the nodes that wait beside damaged files.
+    damaged_callers: BTreeMap<Address, Time>,
     /// The first round of heartbeats in which its leader has shown that it has lost acknowledged entries.
     behind_since: Option<u64>,
 }
@@ -93,6 +95,13 @@ impl World {
             && let Some(has_announced) = heard.copies.get_mut(&caller.address)
         {
             *has_announced = true;
+        }
+        if let Message::Node(NodeMessage::Statement(statement)) = message
+            && statement.account.condition == Condition::Damaged
+            && let Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) =
+                &statement.occasion
+        {
+            heard.damaged_callers.insert(introduction.address.clone(), local);
         }
         match message {
             Message::Node(NodeMessage::Original { copy, .. }) => {
@@ -155,6 +164,14 @@ impl World {
                     && receiver.is_some_and(|address| heard.copies.get(&address) == Some(&true)) =>
             {
                 "welcomes a copy that has run beside its original"
+            }
+            Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)))
+                if reply.membership_status == MembershipStatus::Removed && self.script.is_none() =>
+            {
+                return self
+                    .observer
+                    .at(from)
+                    .tells_removed(from, raftkv_raft::NodeId(reply.to.0));
             }
             Message::Peer(PeerMessage::Raft(message)) if heard.is_reply_after_the_loss(&message.body) => {
                 "keeps its identity with an older directory, although its leader has shown the loss"
@@ -231,7 +248,11 @@ impl World {
             FenceCause::OtherHistory => self.observer.of(id.slot).is_fork(),
         };
         let is_watched = self.script.is_none();
-        if is_watched && !has_cause {
+        // The entry of its move was lost, so it looks like a node that has missed a move back (docs/operations/members.md).
+        if is_watched && machine.is_moving && self.observer.of(id.slot).has_lost_configuration(id.slot) {
+            mark("disasters: a run ended at a limit that the manual states");
+            self.is_over = true;
+        } else if is_watched && !has_cause {
             let what = format!("is fenced without a cause: {}", fence.explanation);
             self.observer.violate("I52", Some(id.slot), what);
         }
@@ -276,10 +297,16 @@ impl World {
         let mut former = machine.former_members.iter();
         let is_still_there =
             |member: &Member| with_log(member.identity).is_some_and(|it| it.address == member.address);
+        let still_waits = |(address, at): (&Address, &Time)| {
+            let caller = self.slot_of(address).map(|slot| &self.machines[slot]);
+            local.since(*at) < CALL_COUNTS && caller.is_some_and(|caller| caller.refused_identity.is_some())
+        };
         let objection = if local.since(heard.started_at) < FOUNDING_WAIT {
             Some("without listening for one")
         } else if callers.any(|(caller, _)| with_log(*caller).is_some_and(|caller| caller.lists(machine))) {
             Some("although a member of another one calls it")
+        } else if heard.damaged_callers.iter().any(still_waits) {
+            Some("although a node with damaged files calls it")
         } else {
             former
                 .any(is_still_there)

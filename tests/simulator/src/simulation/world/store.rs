@@ -443,6 +443,11 @@ impl World {
                 _ => return Ok(None),
             }
         };
+        // The compactor of a server tries again later.
+        let tend = move || match tend() {
+            Err(StoreError::BaseFull { .. }) => Ok(None),
+            result => result,
+        };
         let job = Job::new(plan.flush_us, tend, move |world, migrated| {
             if let Some(base) = migrated {
                 world.observer.at(id.slot).flushed(id.slot, &base);

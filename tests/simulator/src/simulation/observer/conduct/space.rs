@@ -80,7 +80,8 @@ impl Space {
                 self.is_low = free < reserve + u64::from(self.is_short()) * (reserve / 4);
             }
             Input::FlushLacksSpace { .. } => self.does_flush_wait = true,
-            Input::MemtableFlushed { .. } => self.does_flush_wait = false,
+            // A damaged node forgets its failed flush only with its state.
+            Input::MemtableFlushed { .. } if !node.is_state_damaged() => self.does_flush_wait = false,
             Input::PartTaken {
                 taken: PartOutcome::NoRoom,
                 ..
