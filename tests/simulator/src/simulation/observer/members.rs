@@ -68,18 +68,6 @@ impl Observer {
         }
     }
 
-    /// Checks the configuration that a node takes for committed.
-    pub(crate) fn applies_configuration(&mut self, slot: usize, applied: &Configuration) {
-        if !self
-            .decided_configurations
-            .iter()
-            .any(|(_, decided)| **decided == *applied)
-        {
-            let what = format!("takes {applied:?} for committed");
-            self.violate("I24", Some(slot), what);
-        }
-    }
-
     /// Returns whether a node was a member and has been removed.
     pub(crate) fn was_removed(&self, identity: NodeId) -> bool {
         was_removed(&self.decided_configurations, identity)

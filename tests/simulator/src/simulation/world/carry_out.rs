@@ -229,11 +229,6 @@ impl World {
             Output::Quarantine(quarantine) => self.arrange_quarantine(id, quarantine),
             Output::LogEvent(log_event) => {
                 if let LogEvent::MembersChanged(membership) = &log_event {
-                    if self.script.is_none() {
-                        self.observer
-                            .at(id.slot)
-                            .applies_configuration(id.slot, &membership.configuration());
-                    }
                     self.note_members(id.slot, membership);
                 }
                 let text = format!("{log_event:?}");
