@@ -4,6 +4,7 @@
 //! | action | the manual promises to survive it if | page in docs/operations/ |
 //! |---|---|---|
 //! | a node loses its data; the voters change | a majority keeps its data, whichever of the requested changes take effect | repair.md |
+//! | a member is removed | no other removal and no move is under way | members.md |
 //! | the state of a node is damaged | another member has an intact one | repair.md |
 //! | a node moves | it knows where all members are, and no other node moves | members.md |
 //! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
@@ -57,7 +58,10 @@ impl World {
             Risk::Change(change) => {
                 let is_removal = |change: &Shrinking| matches!(change, Shrinking::Removal(_));
                 let is_second_removal = is_removal(change) && self.asked_changes().any(is_removal);
-                !is_second_removal && self.keeps_quorum(&[], Some(change))
+                // A node that moves knows only the members that it has left behind.
+                let is_moving = self.machines.iter().any(|machine| machine.is_moving);
+                !(is_second_removal || is_removal(change) && is_moving)
+                    && self.keeps_quorum(&[], Some(change))
             }
             Risk::DamagedState(slot) => {
                 let is_source = |other: &Machine| {

@@ -297,13 +297,18 @@ impl World {
         let mut former = machine.former_members.iter();
         let is_still_there =
             |member: &Member| with_log(member.identity).is_some_and(|it| it.address == member.address);
+        // A joint configuration also names the members that leave.
+        let keeps_its_place = |caller: &Machine| {
+            let raft = caller.node().and_then(Replica::raft);
+            caller.lists(machine) && raft.is_some_and(|raft| raft.configuration().outgoing.is_none())
+        };
         let still_waits = |(address, at): (&Address, &Time)| {
             let caller = self.slot_of(address).map(|slot| &self.machines[slot]);
             local.since(*at) < CALL_COUNTS && caller.is_some_and(|caller| caller.refused_identity.is_some())
         };
         let objection = if local.since(heard.started_at) < FOUNDING_WAIT {
             Some("without listening for one")
-        } else if callers.any(|(caller, _)| with_log(*caller).is_some_and(|caller| caller.lists(machine))) {
+        } else if callers.any(|(caller, _)| with_log(*caller).is_some_and(keeps_its_place)) {
             Some("although a member of another one calls it")
         } else if heard.damaged_callers.iter().any(still_waits) {
             Some("although a node with damaged files calls it")
