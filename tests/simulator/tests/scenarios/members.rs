@@ -423,9 +423,9 @@ fn a_moved_node_finds_a_leader_that_has_moved_in_its_absence() {
     // The leader takes a new address, or that of the absent node.
     for addresses in [[8, 9], [2, 1]] {
         let mut cluster = three_and(Vec::new(), 248);
-        for machine in 0..2 {
+        for (machine, number) in addresses.into_iter().enumerate() {
             let mut settings = cluster.settings(machine).clone();
-            settings.introduction.address = address(addresses[machine]);
+            settings.introduction.address = address(number);
             cluster.kill(machine);
             cluster.reconfigure(machine, settings);
         }
