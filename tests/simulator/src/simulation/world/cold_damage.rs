@@ -94,9 +94,6 @@ impl World {
             return;
         };
         let (repair, store) = (process.history.take_repair(), process.store);
-        if let Some(repair) = &repair {
-            process.is_giving_up |= !repair.is_done;
-        }
         if process.is_giving_up || repair.is_some() {
             // The oldest revision is refused too while its memtable is not flushed.
             self.observer

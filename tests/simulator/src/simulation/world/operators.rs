@@ -377,6 +377,11 @@ impl World {
         }
     }
 
+    /// Returns whether a member runs at an address that no node has stored yet.
+    pub(super) fn is_any_moving(&self) -> bool {
+        self.machines.iter().any(|machine| machine.is_moving)
+    }
+
     /// Restarts a member at an address that the others do not know.
     pub(super) fn move_to_another_address(&mut self, node: usize) {
         if self.may_risk(Risk::Move(node)) {
@@ -389,8 +394,7 @@ impl World {
 
     /// Restarts two members, each at the address of the other.
     fn swap_addresses(&mut self, node: usize, other: usize) {
-        let has_third = self.good_members().len() > 2;
-        if node != other && has_third && self.may_risk(Risk::Move(node)) && self.may_risk(Risk::Move(other)) {
+        if node != other && self.may_risk(Risk::Swap(node, other)) {
             mark("operators: two members exchanged their addresses");
             self.operators.has_swapped = true;
             let former = self.machines[node].address.clone();
@@ -466,11 +470,11 @@ impl World {
 
     /// Returns whether these machines can commit entries in every configuration in force.
     pub(super) fn can_go_on(&self, core: &[usize]) -> bool {
-        // Data that only a node in quarantine holds cannot be obtained by others.
         // A member without a log can get one only through members that have one.
         if self.observer.decided_entries() > 0 && !core.iter().any(|&slot| self.observer.is_formed(slot)) {
             return false;
         }
+        // Data that only a node in quarantine holds cannot be obtained by others.
         let serving = core.iter().filter(|&&slot| !self.observer.is_accused(slot));
         let core = serving.filter_map(|&slot| self.machines[slot].good_identity());
         let core: BTreeSet<NodeId> = core.collect();

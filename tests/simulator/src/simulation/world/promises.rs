@@ -7,6 +7,7 @@
 //! | a member is removed | no other removal and no move is under way | members.md |
 //! | the state of a node is damaged | another member has an intact one | repair.md |
 //! | a node moves | it knows where all members are, and no other node moves | members.md |
+//! | two nodes exchange their addresses | each of them may move, and a third member stays | members.md |
 //! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
 //! | a copy or a former machine runs | it is the only copy in use, and the others have stored the last change | members.md |
 //! | a directory is recovered | it is intact | disasters.md |
@@ -39,6 +40,8 @@ pub(super) enum Risk<'a> {
     Change(&'a Shrinking),
     DamagedState(usize),
     Move(usize),
+    /// The two members exchange their addresses.
+    Swap(usize, usize),
     /// The machine restarts from this copy.
     RollBack(usize, &'a KeptCopy),
     /// The copy runs on a further machine.
@@ -59,8 +62,7 @@ impl World {
                 let is_removal = |change: &Shrinking| matches!(change, Shrinking::Removal(_));
                 let is_second_removal = is_removal(change) && self.asked_changes().any(is_removal);
                 // A node that moves knows only the members that it has left behind.
-                let is_moving = self.machines.iter().any(|machine| machine.is_moving);
-                !(is_second_removal || is_removal(change) && is_moving)
+                !(is_second_removal || is_removal(change) && self.is_any_moving())
                     && self.keeps_quorum(&[], Some(change))
             }
             Risk::DamagedState(slot) => {
@@ -82,6 +84,11 @@ impl World {
                     && self.observer.is_formed(slot)
                     && self.knows_where_all_are(slot)
             }
+            Risk::Swap(one, other) => {
+                self.good_members().len() > 2
+                    && self.may_risk(Risk::Move(one))
+                    && self.may_risk(Risk::Move(other))
+            }
             Risk::RollBack(slot, copy) => {
                 is_only_copy(copy)
                     && self.observer.is_outlived(&copy.view, true)
@@ -90,7 +97,7 @@ impl World {
             Risk::SecondProcess(copy) => {
                 is_only_copy(copy)
                     && !copy.view.is_a_quorum()
-                    && !self.machines.iter().any(|machine| machine.is_moving)
+                    && !self.is_any_moving()
                     && self.observer.is_outlived(&copy.view, false)
             }
             Risk::Recovery(slot) => {

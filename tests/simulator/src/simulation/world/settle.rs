@@ -161,11 +161,10 @@ impl World {
     }
 
     pub(super) fn needs_all_members(&self) -> bool {
-        let is_moving = self.machines.iter().any(|machine| machine.is_moving);
         self.may_members_change()
             || self.observer.has_accused()
             || self.has_damaged()
-            || self.operators.has_swapped && is_moving
+            || self.operators.has_swapped && self.is_any_moving()
     }
 
     /// Returns all members with intact data, or all machines if no cluster exists yet.
@@ -250,8 +249,7 @@ impl World {
         // A client may contact nodes without a leader, and each of them lets the request wait.
         let clients = 4 * self.machines.len() as Micros * plan.leader_wait_us;
         // A node that moved participates once its former process has been silent for five seconds.
-        let is_moving = self.machines.iter().any(|machine| machine.is_moving);
-        let moves = if is_moving { MOVED_US } else { 0 };
+        let moves = if self.is_any_moving() { MOVED_US } else { 0 };
         // A request for the state that was sent before the healing can take its longest time-out.
         let repairs = 200 * plan.raft.election_timeout_us * Micros::from(self.has_damaged());
         // A node that has not seen its free space grow tries a snapshot again after a delay that doubles.
