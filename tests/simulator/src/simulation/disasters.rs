@@ -12,6 +12,7 @@ use super::plan::Plan;
 use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
 use super::schedule::{Action, NodeSet, Remains, Step};
+use super::strikes::{Strike, Victim};
 
 /// Number of machines, with the further ones. A [`NodeSet`] holds no more.
 pub(crate) const MOST_MACHINES: usize = 8;
@@ -91,28 +92,40 @@ pub enum Disaster {
     Resume { on: usize },
 }
 
-/// Draws the steps of one or two disasters, in a quarter of the runs with faults. Each comes with the faults that make it
-/// dangerous.
+/// Returns whether a run has disasters, as a quarter of those with faults do.
+fn has_disasters(plan: &Plan, profile: &Profile) -> bool {
+    let is_drawn = stream(plan.seed, Stream::Disasters, 1).u8(..4) == 0;
+    profile.has(Part::Disasters, is_drawn && !plan.kinds.is_empty())
+}
+
+/// Lets a third of the clusters with disasters grow from a single founder. Its first directory and its flags then describe a
+/// cluster that needs no other node.
+pub(super) fn draw_growth(plan: &mut Plan, profile: &Profile) {
+    if has_disasters(plan, profile) && stream(plan.seed, Stream::Disasters, 2).u8(..3) == 0 {
+        plan.operators.spares = plan.nodes - 1;
+    }
+}
+
+/// Draws the steps of one or two disasters. Each comes with the faults that make it dangerous.
 pub(super) fn draw_disasters(plan: &Plan, profile: &Profile) -> Vec<Step> {
+    if !has_disasters(plan, profile) {
+        return Vec::new();
+    }
     let mut drawing = Drawing {
         plan,
         rng: stream(plan.seed, Stream::Disasters, 0),
         steps: Vec::new(),
         at_us: 0,
     };
-    if !profile.has(
-        Part::Disasters,
-        drawing.rng.u8(..4) == 0 && !plan.kinds.is_empty(),
-    ) {
-        return Vec::new();
-    }
-    for _ in 0..drawing.rng.u8(1..=2) {
+    for number in 0..drawing.rng.u8(1..=2) {
         drawing.at_us = drawing.rng.u64(plan.length_us / 10..=plan.length_us / 2);
         let node = drawing.rng.usize(..plan.nodes);
-        match drawing.rng.u8(..12) {
+        // The first two kinds can take a cluster back to the time before it has grown.
+        let grows = number == 0 && plan.bootstrapping_nodes() == 1 && plan.nodes > 2;
+        match drawing.rng.u8(..if grows { 4 } else { 12 }) {
             0 | 1 => drawing.older_copy(node),
-            2 | 3 => drawing.second_process(node),
-            4 | 5 => drawing.lost_disks(node),
+            2 | 3 => drawing.lost_disks(node),
+            4 | 5 => drawing.second_process(node),
             6..=8 => drawing.replacement(node),
             9 | 10 => drawing.test_restore(node),
             _ => drawing.other_cluster(node),
@@ -183,14 +196,16 @@ impl Drawing<'_> {
 
     fn older_copy(&mut self, mut node: usize) {
         // The copy differs most if it is from the time before the cluster has grown.
-        if self.plan.operators.spares > 0 && self.rng.bool() {
+        if self.plan.operators.spares > 0 && self.rng.u8(..4) > 0 {
             (node, self.at_us) = (0, 0);
-            // The copy calls only the members that it knows of.
-            if self.rng.bool() {
-                self.enter(self.plan.nodes - 1, node, Promotion::Asked);
-                self.at_us += self.plan.round_us();
-            }
-            self.then(Disaster::Copy { node });
+            let copy = Strike {
+                mark: "step: a configuration is applied".to_owned(),
+                skips: log_uniform(&mut self.rng, 1, 4) as u32 - 1,
+                after_us: 0,
+                victim: Victim::Passer,
+                action: Box::new(Action::Disaster(Disaster::Copy { node })),
+            };
+            self.push(Action::Strike(copy));
             self.admit_all(node);
             self.at_us = self.plan.length_us / 2;
         } else {
@@ -226,9 +241,8 @@ impl Drawing<'_> {
     fn lost_disks(&mut self, node: usize) {
         let founders = NodeSet::of(&Vec::from_iter(0..self.plan.bootstrapping_nodes()));
         if self.plan.operators.spares > 0 {
-            let at_us = std::mem::take(&mut self.at_us);
+            self.at_us = 0;
             self.admit_all(0);
-            self.at_us = at_us + self.plan.length_us / 4;
         }
         let nodes = match self.rng.u8(..3) {
             0 => NodeSet(self.rng.u8(..)),
@@ -236,12 +250,14 @@ impl Drawing<'_> {
         };
         let (knows_members, down_us) = (
             self.rng.u8(..3) == 0,
-            log_uniform(&mut self.rng, 1_000, 3_000_000),
+            log_uniform(&mut self.rng, 1_000, self.plan.length_us / 2),
         );
         // A survivor with damaged files has no cluster to show, and must still prevent a new one.
-        if self.rng.u8(..3) == 0 {
+        let is_one_damaged = self.rng.bool();
+        if is_one_damaged {
             let node = self.plan.nodes - 1;
             self.push(Action::BitRot { node });
+            self.wait();
             self.crash(node, 1_000);
         }
         self.then(Disaster::LoseDisks {
@@ -250,7 +266,9 @@ impl Drawing<'_> {
             down_us,
         });
         // Otherwise the survivors mostly call in time, and no second cluster begins.
-        self.maybe_cut_off(nodes);
+        self.maybe_cut_off(NodeSet(
+            nodes.0 | u8::from(is_one_damaged) << (self.plan.nodes - 1),
+        ));
         if self.rng.u8(..3) == 0 {
             self.wait();
             self.replacement(node);
@@ -286,23 +304,18 @@ impl Drawing<'_> {
     /// Admits and promotes each machine as soon as possible.
     fn admit_all(&mut self, at: usize) {
         for node in (0..self.plan.nodes).cycle().take(3 * self.plan.nodes) {
-            self.enter(node, at, Promotion::CaughtUp);
+            self.at_us += exponential(&mut self.rng, 100_000);
+            self.push(Action::Operate {
+                operation: Operation::Enter {
+                    node,
+                    at,
+                    promotion: Promotion::CaughtUp,
+                    force: Force::No,
+                },
+                via: at,
+                patience_us: 1_000_000,
+            });
         }
-    }
-
-    fn enter(&mut self, node: usize, at: usize, promotion: Promotion) {
-        self.at_us += exponential(&mut self.rng, 100_000);
-        let force = Force::No;
-        self.push(Action::Operate {
-            operation: Operation::Enter {
-                node,
-                at,
-                promotion,
-                force,
-            },
-            via: at,
-            patience_us: 1_000_000,
-        });
     }
 
     fn test_restore(&mut self, node: usize) {

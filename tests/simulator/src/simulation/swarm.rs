@@ -5,7 +5,7 @@ use fastrand::Rng;
 use raftkv_protocol::ClusterVersion;
 
 use super::damage::draw_damage;
-use super::disasters::draw_disasters;
+use super::disasters::{draw_disasters, draw_growth};
 use super::fault::FaultKind;
 use super::floods;
 use super::jobs;
@@ -135,6 +135,7 @@ fn draw_plan(seed: u64, profile: &Profile, is_short: bool) -> Plan {
 fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
     draw_accusation(plan, profile);
     operators::draw_operators(plan, profile);
+    draw_growth(plan, profile);
     draw_upgrades(plan, profile);
     tenants::draw_tenants(plan, profile);
     draw_backups(plan, profile);

@@ -90,7 +90,7 @@ pub(crate) fn check_marks(arguments: &Arguments) -> bool {
     missing.is_empty() && found.failures.is_empty()
 }
 
-/// Searches with a count on the terminal, and prints the result.
+/// Searches with a count on the terminal. Each failure is printed at once, so a search that is interrupted loses none.
 fn search(
     seeds: Range<u64>,
     arguments: &Arguments,
@@ -104,16 +104,24 @@ fn search(
         }
         found.failures.len() >= arguments.failures.into() || is_enough(found)
     };
-    let found = search_until(seeds, arguments.jobs, &is_enough, run);
-    summarize(&found);
     let profile = arguments.profile.iter().map(|name| format!(" --profile {name}"));
     let flags = String::from_iter(profile.chain(arguments.mutant.map(|name| format!(" --mutant {name}"))));
-    for (seed, outcome) in &found.failures {
-        for violation in &outcome.violations {
-            println!("seed {seed}: {violation}");
+    let run_and_report = |seed| {
+        let outcome = run(seed);
+        if !outcome.violations.is_empty() {
+            let lines = outcome
+                .violations
+                .iter()
+                .map(|one| format!("seed {seed}: {one}\n"));
+            println!(
+                "{}  replay: cargo sim --seed {seed}{flags} --trace",
+                String::from_iter(lines)
+            );
         }
-        println!("  replay: cargo sim --seed {seed}{flags} --trace");
-    }
+        outcome
+    };
+    let found = search_until(seeds, arguments.jobs, &is_enough, &run_and_report);
+    summarize(&found);
     found
 }
 

@@ -7,12 +7,14 @@
 //! ```text
 //! votes.rs       votes, campaigns, and the timer of elections
 //! leading.rs     the lease of a leader, and its quorum
+//! members.rs     the configuration that a node uses
 //! requests.rs    deadlines, fresh reads, and writes that are applied before their answer
 //! space.rs       full disks
 //! retention.rs   trims of history, and flushes without a cause
 //! ```
 
 mod leading;
+mod members;
 mod requests;
 mod retention;
 mod space;
@@ -64,7 +66,11 @@ impl Conduct {
         self.requests.note(now, &input, committed);
         self.retention.note(&input);
         let offered = self.space.note(node, now, &input);
+        let may_overwrite = members::may_overwrite(node, now, &input);
         node.handle(now, input);
+        if may_overwrite {
+            members::check(node, now)?;
+        }
         self.space.check_stored(node, now, offered)
     }
 
