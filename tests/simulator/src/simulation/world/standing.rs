@@ -72,8 +72,11 @@ impl Machine {
 
     /// Returns whether its running node has a member with the name and the address of another machine.
     fn lists(&self, other: &Machine) -> bool {
-        let has_place = |member: &Member| member.name == other.name && member.address == other.address;
-        self.members().iter().any(has_place)
+        self.members().iter().any(|member| other.has_place_of(member))
+    }
+
+    fn has_place_of(&self, member: &Member) -> bool {
+        member.name == self.name && member.address == self.address
     }
 
     fn votes(&self) -> bool {
@@ -301,8 +304,14 @@ impl World {
             |member: &Member| with_log(member.identity).is_some_and(|it| it.address == member.address);
         // A joint configuration also names the members that leave.
         let keeps_its_place = |caller: &Machine| {
-            let raft = caller.node().and_then(Replica::raft);
-            caller.lists(machine) && raft.is_some_and(|raft| raft.configuration().outgoing.is_none())
+            let staying = caller
+                .node()
+                .and_then(Replica::raft)
+                .map(|raft| raft.configuration());
+            let stays = |id| staying.is_some_and(|it| it.voters.contains(&id) || it.learners.contains(&id));
+            let mut members = caller.members().into_iter();
+            members
+                .any(|member| machine.has_place_of(&member) && stays(raftkv_raft::NodeId(member.identity.0)))
         };
         let still_waits = |(address, at): (&Address, &Time)| {
             let caller = self.slot_of(address).map(|slot| &self.machines[slot]);
