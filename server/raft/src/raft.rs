@@ -107,8 +107,7 @@ impl Raft {
     /// affected: they follow the clock.
     pub fn overslept(&mut self, by: Duration) {
         mark("time in which this node did not run is not counted");
-        self.shared.election_deadline = self.shared.election_deadline.after(by);
-        self.shared.patience.overslept(by);
+        self.shared.overslept(by);
         match &mut self.role {
             Role::Follower(follower) => follower.overslept(by),
             Role::PreCandidate(_) | Role::Candidate(_) => {}

@@ -336,6 +336,15 @@ impl Shared {
         self.election_deadline = now.after(least).after(spread);
     }
 
+    /// Holds the election timer for the time in which this node did not run. Its start moves too: otherwise a pause during
+    /// the write of a vote would count a second time, as a slow disk.
+    pub(crate) fn overslept(&mut self, by: Duration) {
+        self.election_deadline = self.election_deadline.after(by);
+        self.patience.overslept(by);
+        planted!("pause_counts_as_a_slow_vote" => return);
+        self.timer_started = self.timer_started.after(by);
+    }
+
     /// Random duration in [0, `limit`).
     pub(crate) fn random_below(&mut self, limit: Duration) -> Duration {
         let micros = u64::try_from(limit.as_micros()).unwrap_or(u64::MAX);

@@ -104,6 +104,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "granting a pre-vote restarts the election timer (R6)",
     ),
     (
+        "pause_counts_as_a_slow_vote",
+        "a node that was suspended while it stored a vote waits as long again before it campaigns (R7)",
+    ),
+    (
         "X05_timer_restarted_by_refused_vote",
         "refusing a vote restarts the election timer (R6)",
     ),

@@ -463,6 +463,19 @@ fn a_candidate_gives_slow_disks_time_for_its_votes() {
 }
 
 #[test]
+fn r07_a_pause_during_the_write_of_a_vote_does_not_delay_the_next_election() {
+    let mut node = Lone::new();
+    node.time_out();
+    node.hear(2, 1, pre_vote(2, Verdict::Granted));
+    oversleep(&mut node, 3_600_000);
+    node.persist();
+    node.wait(299);
+    assert_eq!(node.raft().role(), RoleName::Candidate);
+    node.wait(301);
+    assert_eq!(node.raft().role(), RoleName::PreCandidate);
+}
+
+#[test]
 fn a_needless_election_after_other_delays_makes_more_patient() {
     let mut node = Lone::new();
     node.hear(2, 1, heartbeat(None, 1));

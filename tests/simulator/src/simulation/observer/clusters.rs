@@ -8,7 +8,7 @@ use std::ops::{Deref, DerefMut};
 
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::Restored;
-use raftkv_protocol::{NodeName, Urls};
+use raftkv_protocol::{NodeName, RaftMessage, Urls};
 use raftkv_raft::{Entry, NodeId};
 
 use super::view::{Mirrored, NodeView};
@@ -106,6 +106,16 @@ impl Observers {
     pub(crate) fn of_cluster(&mut self, cluster: u64) -> &mut Observer {
         let number = self.number_of(Some(cluster)).unwrap_or(self.chosen);
         &mut self.all[number]
+    }
+
+    /// Checks a consensus message. An older copy with a history of its own still talks to the members that it has left, so
+    /// their observer records its messages too.
+    pub(crate) fn sends(&mut self, slot: usize, message: &RaftMessage) {
+        self.at(slot).check_sent(slot, message);
+        if self.of(slot).is_fork {
+            let original = self.of_cluster(message.cluster.0);
+            original.note_sent(original.by_identity[&message.from.0], message);
+        }
     }
 
     /// Returns whether a machine has a log of the chosen cluster, or none.

@@ -36,6 +36,16 @@ impl Confirmations {
         self.starts.insert(view, self.now);
     }
 
+    /// Records a consensus message.
+    pub(super) fn note_sent(&mut self, message: &RaftMessage) {
+        if let RaftBody::ReadIndexRequest { id } = message.body {
+            self.requests.entry((message.from.0, id)).or_insert(self.now);
+        }
+        self.now += 1;
+        let terms = self.shown.entry(message.from.0).or_default();
+        terms.insert(message.term, self.now);
+    }
+
     /// Returns whether `node` and those that have sent a message of at most `term` after `since` are a quorum.
     fn is_confirmed(&self, configuration: &Configuration, node: u64, term: u64, since: Moment) -> bool {
         let has_shown = |voter: &&NodeId| {
@@ -52,15 +62,9 @@ impl Confirmations {
 }
 
 impl Observer {
-    /// Records a consensus message, and checks it if it is about a read index.
+    /// Checks a consensus message if it is about a read index.
     pub(super) fn check_read_message(&mut self, view: usize, message: &RaftMessage) {
         let seen = &mut self.confirmations;
-        let before = seen.now;
-        seen.now += 1;
-        seen.shown
-            .entry(message.from.0)
-            .or_default()
-            .insert(message.term, seen.now);
         if let Some(latest) = self.views[view].configurations.last()
             && !seen.configurations.iter().rev().any(|known| known == latest)
         {
@@ -68,7 +72,7 @@ impl Observer {
         }
         match message.body {
             RaftBody::ReadIndexRequest { id } => {
-                let first = *seen.requests.entry((message.from.0, id)).or_insert(before);
+                let first = seen.requests[&(message.from.0, id)];
                 if seen.starts.get(&view).is_some_and(|start| first < *start) {
                     self.violate_at(
                         "I41",

@@ -492,8 +492,6 @@ impl Observer {
                 || self
                     .by_identity
                     .get(&known.peer.0)
-                    // The observer of its own history has seen the messages of an older copy.
-                    .filter(|&&peer| self.current.contains(&peer) || !self.views[peer].is_rolled_back)
                     .is_none_or(|&peer| acknowledged(peer).is_some_and(|highest| highest >= (term, matched)));
             let peer = self.by_identity.get(&known.peer.0).map(|&peer| &self.views[peer]);
             let holds = peer.filter(|peer| !peer.is_rolled_back).is_none_or(|peer| {

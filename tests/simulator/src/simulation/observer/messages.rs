@@ -15,7 +15,7 @@ pub(super) struct Rounds {
 impl Observer {
     /// Checks a consensus message. Everything it states must follow from the data that a power failure would
     /// leave.
-    pub(crate) fn sends(&mut self, slot: usize, message: &RaftMessage) {
+    pub(super) fn check_sent(&mut self, slot: usize, message: &RaftMessage) {
         if !self.is_watched(slot) {
             return;
         }
@@ -24,6 +24,7 @@ impl Observer {
             self.violate("I27", Some(slot), what);
         }
         let view = self.current[slot];
+        self.note_sent(view, message);
         self.check_read_message(view, message);
         let durable_term = self.views[view]
             .durable_hard_state
@@ -45,9 +46,6 @@ impl Observer {
             RaftBody::VoteRequest { .. } => self.check_vote(view, message, message.from.0),
             RaftBody::VoteReply { granted: true } => self.check_vote(view, message, message.to.0),
             RaftBody::AppendAccepted { matched, .. } => self.check_ack(view, message, *matched),
-            RaftBody::AppendRefused { refused, .. } => {
-                self.refused.insert((view, message.to.0, message.term, *refused));
-            }
             RaftBody::Append { entries, .. } => {
                 let bytes: usize = entries
                     .iter()
@@ -64,6 +62,7 @@ impl Observer {
                 }
             }
             RaftBody::VoteReply { granted: false }
+            | RaftBody::AppendRefused { .. }
             | RaftBody::PreVoteRequest { .. }
             | RaftBody::PreVoteReply { .. }
             | RaftBody::Heartbeat { .. }
@@ -75,6 +74,21 @@ impl Observer {
             | RaftBody::SnapshotReply { .. }
             | RaftBody::StateHash { .. }
             | RaftBody::RecordsHash { .. } => {}
+        }
+    }
+
+    /// Records what the receiver of a message may rely on.
+    pub(super) fn note_sent(&mut self, view: usize, message: &RaftMessage) {
+        self.confirmations.note_sent(message);
+        match message.body {
+            RaftBody::AppendAccepted { matched, .. } => {
+                let highest = self.acknowledged.entry((view, message.to.0)).or_default();
+                *highest = (*highest).max((message.term, matched));
+            }
+            RaftBody::AppendRefused { refused, .. } => {
+                self.refused.insert((view, message.to.0, message.term, refused));
+            }
+            _ => {}
         }
     }
 
@@ -157,8 +171,6 @@ impl Observer {
     }
 
     fn check_ack(&mut self, view: usize, message: &RaftMessage, matched: u64) {
-        let highest = self.acknowledged.entry((view, message.to.0)).or_default();
-        *highest = (*highest).max((message.term, matched));
         let node = &self.views[view];
         let durable = node.durable_chain_at(matched);
         if matched > node.durable.len() as u64 {

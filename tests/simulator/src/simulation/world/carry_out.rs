@@ -260,7 +260,7 @@ impl World {
         }
         self.check_sent((from, to), &message);
         if let Message::Peer(PeerMessage::Raft(raft)) = &message {
-            self.observer.at(from).sends(from, raft);
+            self.observer.sends(from, raft);
         }
         let words = fingerprint(&message);
         self.trace.note(self.now, Some(from), Traced::Send, words, || {
