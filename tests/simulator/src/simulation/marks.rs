@@ -13,44 +13,24 @@ pub const WAITING: &[(&str, &str)] = &[
         "nothing: the replica checks before it proposes, so only the tests of the core reach it",
     ),
     (
-        "leader outside its configuration stepped down",
-        "nothing: a leader transfers leadership before its removal; once in 2500 seeds",
-    ),
-    (
         "early hand-over ignored",
-        "a transfer message that overtakes all others of its term: not reached in 2500 seeds",
+        "a transfer message that overtakes all others of its term: not reached in 6000 seeds",
     ),
     (
         "hand-over to a node that does not vote ignored",
-        "a transfer to a node that was just removed: not reached in 2500 seeds",
+        "a transfer to a node that was just removed: not reached in 6000 seeds",
     ),
     (
         "lease dropped, the clock jumped",
         "a driver that reports clock jumps: the simulated one does not",
     ),
     (
-        "lease read refused by the second check",
-        "nothing: it occurs four times in 2500 seeds",
-    ),
-    (
-        "snapshot of what the log holds refused",
-        "nothing: the log must catch up while a snapshot is in transit, at most once in 2500 seeds; the random search of the core reaches it",
-    ),
-    (
         "snapshot refused as garbage",
         "faulty peers: correct peers never send it",
     ),
     (
-        "snapshot report of another session dropped",
-        "nothing: it occurs seven times in 2500 seeds",
-    ),
-    (
         "ack beyond the log dropped",
         "faulty peers: correct peers never send it",
-    ),
-    (
-        "fetch that was not open dropped",
-        "nothing: only for a node that was just removed, three times in 2500 seeds",
     ),
     (
         "malformed append dropped",
@@ -65,29 +45,20 @@ pub const WAITING: &[(&str, &str)] = &[
         "faulty peers: correct peers never send it",
     ),
     (
-        "the only voter takes part again, nobody spoke of a rival",
-        "nothing: it occurs at most twice in 2500 seeds, and a test of the replica reaches it",
-    ),
-    (
-        "founding refused",
-        "nothing: a machine restarts during the bootstrap that includes it, five times in 2500 seeds",
-    ),
-    (
         "introduction with our own identity ignored",
-        "a copied data directory",
+        "two copies of a directory that has no log yet",
     ),
     (
         "log created twice",
         "a faulty driver: the simulated one never does it",
     ),
-    ("peer lists differ", "operators who make typing errors"),
     (
         "expiry backlog",
         "a thousand keys with one deadline; the tests of the store cover it",
     ),
     (
         "leaving a joint configuration that is not the latest one was put off",
-        "a change between two events of one poll: not reached in 2500 seeds",
+        "a change between two events of one poll: not reached in 6000 seeds",
     ),
     (
         "a second cluster serves again, nobody lists it any more",
@@ -100,14 +71,6 @@ pub const WAITING: &[(&str, &str)] = &[
     (
         "scrub asked for, outcome unknown",
         "operators who request a scrub; the tests of the replica cover it",
-    ),
-    (
-        "snapshot refused in quarantine",
-        "a leader in quarantine that no node can replace while a follower needs entries removed from its log",
-    ),
-    (
-        "snapshot: goes without damaged history",
-        "a corrupt file that is sent before the node itself reads it: rare; the tests of snapshots cover it",
     ),
     (
         "snapshot: damaged part dropped",

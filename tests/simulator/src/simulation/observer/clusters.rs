@@ -130,17 +130,18 @@ impl Observers {
     /// Returns whether a recovery or a restore has declared the cluster of this machine dead.
     pub(crate) fn is_superseded(&self, slot: usize) -> bool {
         let cluster = self.of(slot).cluster;
-        cluster.is_some() && self.all.iter().any(|observer| observer.supersedes == cluster)
+        cluster.is_some_and(|cluster| self.all.iter().any(|one| one.supersedes.contains(&cluster)))
     }
 
     /// Returns whether the chosen cluster has done that.
     pub(crate) fn is_superseded_by_chosen(&self, slot: usize) -> bool {
-        self.supersedes.is_some() && self.supersedes == self.of(slot).cluster
+        let cluster = self.of(slot).cluster;
+        cluster.is_some_and(|cluster| self.supersedes.contains(&cluster))
     }
 
     /// Returns whether the cluster of a machine has declared this one dead.
     pub(crate) fn has_superseded(&self, slot: usize, cluster: u64) -> bool {
-        self.of(slot).supersedes == Some(cluster)
+        self.of(slot).supersedes.contains(&cluster)
     }
 
     pub(crate) fn set_now(&mut self, now: Micros) {

@@ -142,8 +142,8 @@ pub(crate) struct Observer {
     decided: Vec<u64>,
     /// Cluster that the log belongs to.
     cluster: Option<u64>,
-    /// Cluster that an operator has declared dead when this one was made.
-    supersedes: Option<u64>,
+    /// The cluster that an operator has declared dead when this one was made, and those that it had superseded (R110).
+    supersedes: Vec<u64>,
     /// Whether the log is a second history of its cluster, which an older copy has begun.
     is_fork: bool,
     /// The recoveries and restores that the log has passed through.
@@ -220,7 +220,7 @@ impl Observer {
             undecided: HashMap::new(),
             decided: Vec::new(),
             cluster: None,
-            supersedes: None,
+            supersedes: Vec::new(),
             is_fork: false,
             leaps: Vec::new(),
             decided_entries: Vec::new(),

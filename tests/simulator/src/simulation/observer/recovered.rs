@@ -197,7 +197,9 @@ impl Observer {
             .filter(|(index, _)| **index <= common as u64);
         next.state_hashes = hashes.map(|(index, hash)| (*index, *hash)).collect();
         next.cluster = cluster_of(&bootstrap.payload);
-        next.supersedes = self.cluster.filter(|_| recovery.supersedes);
+        if recovery.supersedes {
+            next.supersedes = self.supersedes.iter().copied().chain(self.cluster).collect();
+        }
         next.rosters.begin_with(configuration);
         next.decided_configurations =
             vec![(configuration.id.index.get(), configuration.configuration.clone()?)];
