@@ -20,6 +20,9 @@ pub(crate) const MOST_MACHINES: usize = 8;
 /// Time for which a superseding cluster listens for the old one, with a margin.
 pub(crate) const LISTENS_US: u64 = 3_300_000;
 
+/// Time in which an idle log gets its sync record.
+const REST_US: u64 = 100_000;
+
 /// The data from which a new cluster is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -122,12 +125,13 @@ pub(super) fn draw_disasters(plan: &Plan, profile: &Profile) -> Vec<Step> {
         let node = drawing.rng.usize(..plan.nodes);
         // The first two kinds can take a cluster back to the time before it has grown.
         let grows = number == 0 && plan.bootstrapping_nodes() == 1 && plan.nodes > 2;
-        match drawing.rng.u8(..if grows { 4 } else { 12 }) {
+        match drawing.rng.u8(..if grows { 4 } else { 14 }) {
             0 | 1 => drawing.older_copy(node),
             2 | 3 => drawing.lost_disks(node),
             4 | 5 => drawing.second_process(node),
             6..=8 => drawing.replacement(node),
             9 | 10 => drawing.test_restore(node),
+            11 | 12 => drawing.two_passes(node),
             _ => drawing.other_cluster(node),
         }
     }
@@ -179,9 +183,19 @@ impl Drawing<'_> {
 
     fn maybe_cut_off(&mut self, half: NodeSet) {
         if self.rng.bool() {
-            let (bridge, for_us) = (NodeSet(0), self.duration_us());
-            self.push(Action::Split { half, bridge, for_us });
+            self.cut_off(half);
         }
+    }
+
+    /// Keeps entries away from a node for a moment. Damage strikes a log only when a sync record has proven its last batch.
+    fn let_rest(&mut self, node: usize) {
+        let (half, bridge, for_us) = (NodeSet::one(node), NodeSet(0), REST_US);
+        self.push(Action::Split { half, bridge, for_us });
+    }
+
+    fn cut_off(&mut self, half: NodeSet) {
+        let (bridge, for_us) = (NodeSet(0), self.duration_us());
+        self.push(Action::Split { half, bridge, for_us });
     }
 
     /// Restarts a further machine, whose fence must last unless an operator lifts it.
@@ -212,12 +226,16 @@ impl Drawing<'_> {
             self.then(Disaster::Copy { node });
         }
         self.wait();
-        if self.rng.u8(..3) == 0 {
-            return self.then(Disaster::CopyInTwoPasses { node });
-        }
         self.then(Disaster::RollBack { node });
         self.wait();
         self.maybe_cut_off(NodeSet::one(node));
+    }
+
+    fn two_passes(&mut self, node: usize) {
+        self.then(Disaster::Copy { node });
+        self.wait();
+        self.let_rest(node);
+        self.then(Disaster::CopyInTwoPasses { node });
     }
 
     /// Starts a copy. Its chance comes when the original is silent, or the other members have forgotten it.
@@ -244,31 +262,32 @@ impl Drawing<'_> {
             self.at_us = 0;
             self.admit_all(0);
         }
-        let nodes = match self.rng.u8(..3) {
-            0 => NodeSet(self.rng.u8(..)),
-            _ => founders,
-        };
         let (knows_members, down_us) = (
             self.rng.u8(..3) == 0,
             log_uniform(&mut self.rng, 1_000, self.plan.length_us / 2),
         );
         // A survivor with damaged files has no cluster to show, and must still prevent a new one.
-        let is_one_damaged = self.rng.bool();
-        if is_one_damaged {
-            let node = self.plan.nodes - 1;
+        let damaged = self.rng.bool().then_some(self.plan.nodes - 1);
+        if let Some(node) = damaged {
+            self.let_rest(node);
             self.push(Action::BitRot { node });
-            self.wait();
+            self.at_us += REST_US;
             self.crash(node, 1_000);
         }
+        let nodes = match damaged.is_none() && self.rng.bool() {
+            true => NodeSet(self.rng.u8(..)),
+            false => founders,
+        };
         self.then(Disaster::LoseDisks {
             nodes,
             knows_members,
             down_us,
         });
         // Otherwise the survivors mostly call in time, and no second cluster begins.
-        self.maybe_cut_off(NodeSet(
-            nodes.0 | u8::from(is_one_damaged) << (self.plan.nodes - 1),
-        ));
+        match damaged {
+            Some(node) => self.cut_off(NodeSet(nodes.0 | 1 << node)),
+            None => self.maybe_cut_off(nodes),
+        }
         if self.rng.u8(..3) == 0 {
             self.wait();
             self.replacement(node);

@@ -69,8 +69,17 @@ impl DirectoryCopy {
         DirectoryCopy::of(self.image.clone(), &self.bases)
     }
 
-    /// Puts this copy on top of an earlier one, with a tool that takes some segments of the log for unchanged.
+    /// Puts this copy on top of an earlier one, with a tool that takes some segments of the log for unchanged. A segment that
+    /// the earlier copy lacks can have been copied while it was still being written, and then ends early.
     fn on_top_of(mut self, earlier: &DirectoryCopy, rng: &mut Rng) -> DirectoryCopy {
+        let mut files = self.image.files.iter_mut();
+        if let Some((_, newest)) = files
+            .rfind(|(name, _)| is_segment(name))
+            .filter(|_| rng.u8(..4) > 0)
+        {
+            let written = newest.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+            newest[rng.usize(..=written).max(1).next_multiple_of(4096)..].fill(0);
+        }
         let stale = earlier.image.files.iter();
         let stale = stale.filter(|(name, _)| is_segment(name) && rng.u8(..4) > 0);
         let stale = stale.map(|(name, bytes)| (name.clone(), bytes.clone()));
