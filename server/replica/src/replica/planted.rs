@@ -104,6 +104,14 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a deposed leader acknowledges a change of the members that its successor has overwritten (R56)",
     ),
     (
+        "overload_ends_a_repair",
+        "a damaged node begins its copy again whenever the sender is overloaded (R82)",
+    ),
+    (
+        "damaged_node_waits_for_its_flush",
+        "a damaged node stores no entries any more, because an earlier flush had found the disk full (R104)",
+    ),
+    (
         "kept_values_take_no_space",
         "updates that keep large values are accepted although they do not fit on the disk (R130)",
     ),

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request, Response};
 
-use super::steps::{Cluster, Moves, code, installs, put, tiny, write_many};
+use super::steps::{Cluster, Moves, code, filled, installs, put, tiny, write_many};
 use raftkv_core::disk::SimulatedDisk;
+use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::LogEvent;
 use raftkv_core::store::StoreNumber;
 use raftkv_core::store::base::{Base, BaseView, TwinBase};
@@ -232,4 +233,43 @@ fn r104_a_low_node_serves_backups() {
         "a complete backup keeps its files"
     );
     begin(&mut cluster, 0);
+}
+
+#[test]
+fn r82_a_repair_continues_its_copy_after_the_sender_was_overloaded() {
+    let mut cluster = filled(10, |config| config.max_pending_requests = 4);
+    cluster.set_delays(|_, _| Duration::from_millis(5));
+    let damaged = cluster.follower();
+    let senders = |cluster: &Cluster| {
+        let events = cluster.log_events.iter();
+        let begun = events.filter(|(_, event)| matches!(event, LogEvent::BackupBegun { .. }));
+        Vec::from_iter(begun.map(|(machine, _)| *machine))
+    };
+    // The files are intact, so the node would resume them.
+    cluster.withholds = Some(|output| matches!(output, Output::Recheck));
+    cluster.damage_state(damaged);
+    cluster.run_until("the first part", |cluster| {
+        cluster
+            .node(damaged)
+            .repairs()
+            .iter()
+            .any(|repair| repair.copied_bytes > 0)
+    });
+    let sender = senders(&cluster)[0];
+
+    // For a second, writes that cannot be committed take all places of the sender.
+    for machine in 0..3 {
+        cluster.slow_down(
+            machine,
+            |input| matches!(input, Input::Persisted(_)),
+            Duration::from_secs(1),
+        );
+    }
+    for _ in 0..100 {
+        cluster.ask(sender, put("k", "v"));
+        cluster.run_for(Duration::from_millis(1));
+    }
+    assert!(cluster.node(damaged).is_state_damaged());
+    cluster.run_until("the repair", |cluster| !cluster.node(damaged).is_state_damaged());
+    assert_eq!(senders(&cluster), [sender]);
 }

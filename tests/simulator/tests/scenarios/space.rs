@@ -9,8 +9,8 @@ use raftkv_protocol::{
 };
 
 use super::steps::{
-    Cluster, RESERVE, code, delete, delete_together, filled, found, get, hashes_agree, installs, leave,
-    overwrite, put, roles, value, why_not_ready, with_stopped_follower, write_many, write_request,
+    Cluster, Moves, RESERVE, code, delete, delete_together, filled, found, get, hashes_agree, installs,
+    leave, overwrite, put, roles, value, why_not_ready, with_stopped_follower, write_many, write_request,
 };
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::{Hop, LogEvent};
@@ -424,4 +424,18 @@ fn a_flush_waits_for_room_while_its_node_serves_stale_reads() {
     cluster.run_until("the flush", |cluster| pending(cluster) == 0);
     cluster.run_until("all nodes are ready", Cluster::all_ready);
     assert_eq!(code(&cluster.call(leader, put("a", "again"))), None);
+}
+
+#[test]
+fn r104_a_damaged_node_stores_entries_again_although_its_last_flush_has_failed() {
+    let (mut cluster, damaged) = with_full_disk_in_a_flush(0);
+    let (intact, lost) = ((damaged + 1) % 3, (damaged + 2) % 3);
+    // The files are intact, so the node would resume them.
+    cluster.withholds = Some(|output| matches!(output, Output::Recheck));
+    cluster.damage_state(damaged);
+    cluster.kill(lost);
+    cluster.resume_disk(intact);
+    cluster.leave_free(damaged, 100 * RESERVE);
+    cluster.run_until("the repair", |cluster| !cluster.node(damaged).is_state_damaged());
+    assert_eq!(code(&cluster.call(intact, put("a", "again"))), None);
 }

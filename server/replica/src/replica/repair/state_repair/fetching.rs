@@ -186,9 +186,15 @@ impl Fetching {
         match &mut self.transfer {
             Some(transfer) if transfer.backup.is_some() && transfer.repetitions < MOST_REPETITIONS => {
                 transfer.repetitions += 1;
-                transfer.phase = Phase::Due(after_pause(core, now));
+                self.ask_later(core, now);
             }
             _ => self.give_up(core, now, why, out),
+        }
+    }
+
+    fn ask_later(&mut self, core: &Core, now: Time) {
+        if let Some(transfer) = &mut self.transfer {
+            transfer.phase = Phase::Due(after_pause(core, now));
         }
     }
 
@@ -327,6 +333,11 @@ impl StateRepair {
             Err(failure) if failure.code == ErrorCode::PermissionDenied => {
                 "its release sends the state only to clients while authentication is enabled, so upgrade it"
                     .to_owned()
+            }
+            // A large state has many parts, so under load a copy that began again after each refusal would never end.
+            Err(failure) if failure.code == ErrorCode::Overloaded && self.fetching.is_copying() => {
+                planted!("overload_ends_a_repair" => return self.fetching.give_up(core, now, "", out));
+                return self.fetching.ask_later(core, now);
             }
             Err(failure) => failure.message,
         };

@@ -80,8 +80,7 @@ impl Space {
                 self.is_low = free < reserve + u64::from(self.is_short()) * (reserve / 4);
             }
             Input::FlushLacksSpace { .. } => self.does_flush_wait = true,
-            // A damaged node forgets its failed flush only with its state.
-            Input::MemtableFlushed { .. } if !node.is_state_damaged() => self.does_flush_wait = false,
+            Input::MemtableFlushed { .. } => self.does_flush_wait = false,
             Input::PartTaken {
                 taken: PartOutcome::NoRoom,
                 ..
@@ -212,6 +211,7 @@ impl Space {
         if is_installing {
             (self.refuses_since, self.does_flush_wait) = (None, false);
         }
+        self.does_flush_wait &= !node.is_state_damaged();
         let applied = node.store().and_then(|store| store.applied());
         self.lacks.take_if(|last| Some(*last) <= applied);
         (self.was_short, self.had_enough) = (self.is_short(), !self.is_below_reserve);
