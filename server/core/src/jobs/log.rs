@@ -1,6 +1,6 @@
 //! Jobs on the Raft log, besides its appends and cuts.
 
-use raftkv_raft::simulation::planted;
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Fetch, Install};
 
 use crate::disk::Disk;
@@ -48,7 +48,9 @@ pub fn install<D: Disk>(
     store: StoreNumber,
 ) -> Result<Input, LogError> {
     log.install(install, || {
-        make_current(disk, store).map_err(|error| error.to_string())
+        make_current(disk, store).map_err(|error| error.to_string())?;
+        mark("a snapshot is the current state, and the log is still the old one");
+        Ok(())
     })?;
     Ok(Input::Persisted(install.number))
 }

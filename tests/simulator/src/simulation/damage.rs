@@ -11,11 +11,11 @@ use super::schedule::{Action, NodeSet, Remains, Step};
 const BEFORE_US: u64 = 300_000;
 const LASTS_US: u64 = 2_000_000;
 
-/// Draws damage in one of four runs with faults. A diverged replica is not repaired, so those runs have none.
+/// Draws damage in one of four runs with faults. It is either permanent or passing.
 pub(super) fn draw_damage(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let rng = &mut stream(plan.seed, Stream::Damage, 0);
     let mut steps = Vec::new();
-    let is_drawn = rng.u32(..4) == 0 && !plan.kinds.is_empty() && plan.scrub.accused.is_none();
+    let is_drawn = rng.u32(..4) == 0 && !plan.kinds.is_empty();
     let is_passing = stream(plan.seed, Stream::Damage, 100).u32(..3) == 0;
     if profile.has(Part::ReadOutages, is_drawn && is_passing) {
         return draw_outages(plan, rng);

@@ -50,7 +50,6 @@
 //! search.rs     many seeds in parallel
 //! shrink.rs     smaller scenario with the same failure
 //! sweep/        a crash at every boundary
-//! speed.rs      speed of the simulator
 //! mutants.rs    planted bugs, and the blind search for them
 //! reproducers.rs the run that shows each planted bug
 //! marks.rs      situations that must occur
@@ -101,7 +100,6 @@ mod run;
 mod schedule;
 mod search;
 mod shrink;
-pub mod speed;
 mod stalls;
 mod strikes;
 mod swarm;
@@ -124,7 +122,7 @@ pub use run::{Options, Outcome, Statistics, run};
 pub use schedule::{
     Action, Asked, DiskCall, LeaderFault, NodeSet, Remains, Scenario, ScheduleError, Step, Thread,
 };
-pub use search::{Found, in_parallel, run_seed, search, search_until};
+pub use search::{Found, in_parallel, run_seed, search, search_until, thread_cpu_seconds};
 pub use shrink::shrink;
 pub use strikes::{Strike, Victim};
 pub use tenants::{Call, TenantPlan};

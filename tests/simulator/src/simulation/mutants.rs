@@ -3,7 +3,7 @@
 use raftkv_raft::simulation as core;
 
 use super::search::run_seed;
-use super::speed::thread_cpu_seconds;
+use super::search::thread_cpu_seconds;
 
 /// Returns name and description of all planted bugs.
 #[must_use]

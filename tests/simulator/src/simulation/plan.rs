@@ -496,7 +496,7 @@ pub struct CrashPoint {
 }
 
 impl Plan {
-    /// Returns the plan of a healthy five-node cluster under a steady load. `--speed` measures it, and swarm
+    /// Returns the plan of a healthy five-node cluster under a steady load. Swarm
     /// plans start from it.
     #[must_use]
     pub fn healthy(seed: u64) -> Plan {

@@ -211,7 +211,7 @@ fn merge(fields: &mut Value, changes: &Value) {
 }
 
 /// A plan ignores unknown fields, so a misspelt change would have no effect.
-fn unknown_field(changes: &Value, fields: &Value) -> Option<String> {
+pub(super) fn unknown_field(changes: &Value, fields: &Value) -> Option<String> {
     let fields = fields.as_object()?;
     changes
         .as_object()?

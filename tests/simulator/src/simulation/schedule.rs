@@ -7,9 +7,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::disasters::Disaster;
+use super::disasters::{Disaster, MOST_MACHINES};
 use super::operators::Operation;
 use super::plan::Plan;
+use super::profile::unknown_field;
 use super::strikes::Strike;
 use super::tenants::Call;
 
@@ -376,7 +377,27 @@ impl Scenario {
             path: shown.clone(),
             source,
         })?;
-        serde_json::from_str(&text).map_err(|source| ScheduleError::Format { path: shown, source })
+        Scenario::parse(&text).map_err(|source| ScheduleError::Format { path: shown, source })
+    }
+
+    /// Refuses the mistakes of an edit that would otherwise just have no effect.
+    fn parse(text: &str) -> Result<Scenario, serde_json::Error> {
+        let mut scenario: Scenario = serde_json::from_str(text)?;
+        let is_outside = |step: &mut Step| step.action.target().is_some_and(|node| *node >= MOST_MACHINES);
+        let mistake = match unknown_field(&serde_json::from_str(text)?, &serde_json::to_value(&scenario)?) {
+            Some(field) => format!("there is no field {field}"),
+            None if !(1..MOST_MACHINES).contains(&scenario.plan.nodes) => {
+                format!("`nodes` must be from 1 to {}", MOST_MACHINES - 1)
+            }
+            None if scenario.steps.iter_mut().any(is_outside) => {
+                format!(
+                    "a step names a node above {}; they are counted from 0",
+                    MOST_MACHINES - 1
+                )
+            }
+            None => return Ok(scenario),
+        };
+        Err(serde::de::Error::custom(mistake))
     }
 
     /// Saves the scenario with one step per line, so that people can read and edit it.
@@ -418,8 +439,28 @@ mod tests {
     fn a_saved_schedule_reads_back_the_same() {
         for seed in 0..20 {
             let scenario = Scenario::from_seed(seed);
-            let read: Scenario = serde_json::from_str(&scenario.to_text()).expect("readable");
-            assert_eq!(read, scenario, "seed {seed}");
+            assert_eq!(
+                Scenario::parse(&scenario.to_text()).ok(),
+                Some(scenario),
+                "seed {seed}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_mistaken_edit_is_refused() {
+        let text = Scenario::healthy(1, 1).to_text();
+        for (right, wrong, error) in [
+            (
+                "\"volume_bytes\"",
+                "\"volume_byte\"",
+                "no field plan.disk.volume_byte",
+            ),
+            ("\"nodes\": 5", "\"nodes\": 0", "from 1 to 7"),
+            ("\"via\":4", "\"via\":9", "a node above 7"),
+        ] {
+            let refusal = Scenario::parse(&text.replace(right, wrong)).expect_err(wrong);
+            assert!(refusal.to_string().contains(error), "{refusal}");
         }
     }
 }

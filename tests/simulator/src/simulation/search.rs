@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::mpsc::{RecvTimeoutError, channel};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
-use super::speed::thread_cpu_seconds;
 
 /// Time after which a warning names work that still runs. That is no failure, because CI searches at idle priority.
 const LONG_RUN: Duration = Duration::from_secs(300);
@@ -88,6 +87,15 @@ pub fn in_parallel<T>(
             scope.spawn(|| std::iter::from_fn(next).for_each(work));
         }
     });
+}
+
+/// Returns the CPU time of this thread in seconds, or the elapsed time if the system does not report it.
+#[must_use]
+pub fn thread_cpu_seconds() -> f64 {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+    let reported = std::fs::read_to_string("/proc/thread-self/schedstat").ok();
+    let nanoseconds = reported.and_then(|text| text.split_whitespace().next()?.parse::<f64>().ok());
+    nanoseconds.map_or_else(|| START.elapsed().as_secs_f64(), |nanoseconds| nanoseconds / 1e9)
 }
 
 /// Runs the scenario of a seed.

@@ -6,14 +6,20 @@ use super::run::{Options, Outcome, run};
 use super::schedule::{Action, Scenario};
 
 /// Shrinks a failing scenario, and returns the smallest one found within `runs` runs. `mutant` must be the
-/// planted bug that was enabled when it failed.
+/// planted bug that was enabled when it failed. `keep` gets each smaller one on the way, because this can take minutes.
 #[must_use]
-pub fn shrink(scenario: &Scenario, mutant: Option<&'static str>, runs: usize) -> Scenario {
+pub fn shrink(
+    scenario: &Scenario,
+    mutant: Option<&'static str>,
+    runs: usize,
+    keep: &dyn Fn(&Scenario),
+) -> Scenario {
     let mut shrinking = Shrinking {
         smallest: scenario.clone(),
         invariant: None,
         mutant,
         runs,
+        keep,
     };
     let Some(first) = shrinking.try_out(scenario) else {
         return scenario.clone();
@@ -26,15 +32,16 @@ pub fn shrink(scenario: &Scenario, mutant: Option<&'static str>, runs: usize) ->
     shrinking.smallest
 }
 
-struct Shrinking {
+struct Shrinking<'a> {
     smallest: Scenario,
     /// Invariant that must break again; `None`: any.
     invariant: Option<&'static str>,
     mutant: Option<&'static str>,
     runs: usize,
+    keep: &'a dyn Fn(&Scenario),
 }
 
-impl Shrinking {
+impl Shrinking<'_> {
     /// Runs a scenario, and returns its outcome if the invariant broke again.
     fn try_out(&mut self, scenario: &Scenario) -> Option<Outcome> {
         self.runs = self.runs.checked_sub(1)?;
@@ -52,6 +59,7 @@ impl Shrinking {
     fn keep_if_failing(&mut self, candidate: Scenario) -> bool {
         let is_failing = self.try_out(&candidate).is_some();
         if is_failing {
+            (self.keep)(&candidate);
             self.smallest = candidate;
         }
         is_failing

@@ -400,10 +400,8 @@ fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
     let mut steps = draw_operations(plan);
     steps.extend(operators::draw_operations(plan));
     steps.extend(draw_disasters(plan, profile));
-    // A node with a damaged state cannot cut its log at a start.
-    let damage = Some(draw_damage(plan, profile)).filter(|damage| !damage.is_empty());
-    let damage = damage.unwrap_or_else(|| draw_cold_damage(plan, profile));
-    steps.extend(damage);
+    steps.extend(draw_damage(plan, profile));
+    steps.extend(draw_cold_damage(plan, profile));
     steps.extend(tenants::draw_calls(plan));
     jobs::make_way_for_replay(plan, &mut steps);
     steps.extend(draw_lateness(plan));

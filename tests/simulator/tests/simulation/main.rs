@@ -89,7 +89,9 @@ fn a_shrunk_failure_fails_alike_and_is_smaller() {
     let mutant = Some("X10_ack_before_durable");
     let (seed, outcome) = search(0..400, 1, 1, mutant).failures.remove(0);
     let scenario = Scenario::from_seed(seed);
-    let smallest = shrink(&scenario, mutant, 60);
+    let kept = std::cell::Cell::new(None);
+    let smallest = shrink(&scenario, mutant, 60, &|smaller| kept.set(Some(smaller.clone())));
+    assert_eq!(kept.take().as_ref(), Some(&smallest));
     assert_eq!(run(&smallest, Options::with(mutant)).broken(), outcome.broken());
     assert!(smallest.steps.len() < scenario.steps.len());
 }

@@ -4,7 +4,7 @@ mod planted;
 mod searches;
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -40,11 +40,8 @@ struct Arguments {
     /// Crash at every boundary of the scripted scenarios.
     #[arg(long, group = "what")]
     sweep: bool,
-    /// Measure simulated time per CPU time.
-    #[arg(long, group = "what")]
-    speed: bool,
     /// Print one line per event to standard output.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["seeds", "reproducers", "rates", "mutants", "marks", "sweep"])]
     trace: bool,
     /// File for the shrunk schedule of a failure.
     #[arg(long, value_name = "FILE")]
@@ -53,10 +50,10 @@ struct Arguments {
     #[arg(long, default_value_t = std::thread::available_parallelism().map_or(1, usize::from))]
     jobs: usize,
     /// Enable this planted bug.
-    #[arg(long, value_name = "NAME", value_parser = mutants::named)]
+    #[arg(long, value_name = "NAME", value_parser = mutants::named, conflicts_with_all = ["reproducers", "rates", "mutants", "marks"])]
     mutant: Option<&'static str>,
     /// Aim `--seed` or `--seeds` with a profile of tests/planted/profiles.toml.
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["schedule", "reproducers", "rates", "mutants", "marks", "sweep"])]
     profile: Option<String>,
     /// Take only the sweeps, the planted bugs or the lines of their table that contain this text. `--mutants`
     /// takes several texts, separated by commas.
@@ -67,6 +64,7 @@ struct Arguments {
     table: Option<PathBuf>,
     /// First seed of the searches for planted bugs. It also selects the crashes of a sweep with `--stride`.
     #[arg(long, value_name = "SEED", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..1 << 60))]
+    #[arg(conflicts_with_all = ["seed", "seeds", "schedule", "marks"])]
     first_seed: u64,
     /// End `--seeds` or `--marks` after this time, or the search of `--mutants` for one bug after this CPU time.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
@@ -115,6 +113,13 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
     if !raftkv_raft::simulation::HAS_HOOKS || !cfg!(debug_assertions) {
         return Err("this build lacks the assertions that the searches rely on; use: cargo sim".to_owned());
     }
+    let folder = arguments.save_schedule.as_ref().and_then(|file| file.parent());
+    if let Some(folder) = folder.filter(|folder| !Path::new(".").join(folder).is_dir()) {
+        return Err(format!(
+            "--save-schedule: there is no directory {}; create it first",
+            folder.display()
+        ));
+    }
     if let Some(seed) = arguments.seed {
         searches::replay_seed(seed, arguments)
     } else if let Some(file) = &arguments.schedule {
@@ -130,10 +135,8 @@ fn run(arguments: &Arguments) -> Result<bool, String> {
         planted::hunt(arguments)
     } else if arguments.marks {
         Ok(searches::check_marks(arguments))
-    } else if arguments.sweep {
-        Ok(searches::sweep_all(arguments))
     } else {
-        Ok(searches::measure_speed())
+        Ok(searches::sweep_all(arguments))
     }
 }
 

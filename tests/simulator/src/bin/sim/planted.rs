@@ -4,8 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
 use raftkv_simulator::simulation::reproducers::{self, Reproducer, Row};
-use raftkv_simulator::simulation::speed::thread_cpu_seconds;
-use raftkv_simulator::simulation::{in_parallel, mutants, run_seed};
+use raftkv_simulator::simulation::{in_parallel, mutants, run_seed, thread_cpu_seconds};
 
 use crate::Arguments;
 

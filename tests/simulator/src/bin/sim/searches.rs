@@ -2,10 +2,11 @@
 
 use std::io::{BufWriter, IsTerminal, Write};
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftkv_simulator::simulation::sweep::{self, Sample};
 use raftkv_simulator::simulation::{
-    Found, Options, Outcome, Scenario, marks, run, run_seed, search_until, shrink, speed,
+    Found, Options, Outcome, Profile, Scenario, marks, run, search_until, shrink,
 };
 
 use crate::Arguments;
@@ -53,32 +54,26 @@ fn save_shrunk(scenario: &Scenario, arguments: &Arguments) {
     let Some(file) = &arguments.save_schedule else {
         return;
     };
-    let smallest = shrink(scenario, arguments.mutant, 1_000);
-    let (from, to) = (scenario.steps.len(), smallest.steps.len());
-    match smallest.save(file) {
-        Ok(()) => println!("shrunk from {from} to {to} steps, saved as {}", file.display()),
-        Err(error) => eprintln!("{error}"),
-    }
+    let save = |smaller: &Scenario| smaller.save(file).unwrap_or_else(|error| eprintln!("{error}"));
+    save(scenario);
+    let smallest = shrink(scenario, arguments.mutant, 1_000, &save);
+    let (from, to, file) = (scenario.steps.len(), smallest.steps.len(), file.display());
+    let mutant = String::from_iter(arguments.mutant.map(|name| format!(" --mutant {name}")));
+    println!("shrunk from {from} to {to} steps\n  replay: cargo sim --schedule {file}{mutant} --trace");
 }
 
 pub(crate) fn search_seeds(seeds: Range<u64>, arguments: &Arguments) -> Result<bool, String> {
-    let (profile, is_over) = (arguments.profile()?, arguments.timer());
-    let run = |seed| match &profile {
-        Some(profile) => profile.run(seed, Options::with(arguments.mutant)),
-        None => run_seed(seed, arguments.mutant),
-    };
-    let found = search(seeds, arguments, &|_| is_over(), &run);
-    if let Some((seed, _)) = found.failures.first() {
-        save_shrunk(&profile.unwrap_or_default().scenario(*seed)?, arguments);
-    }
-    Ok(found.failures.is_empty())
+    let (profile, is_over) = (arguments.profile()?.unwrap_or_default(), arguments.timer());
+    Ok(search(seeds, &profile, arguments, &|_| is_over())
+        .failures
+        .is_empty())
 }
 
 pub(crate) fn check_marks(arguments: &Arguments) -> bool {
     let is_over = arguments.timer();
     let is_enough =
         |found: &Found| is_over() || found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty();
-    let found = search(0..MOST_SEEDS, arguments, &is_enough, &|seed| run_seed(seed, None));
+    let found = search(0..MOST_SEEDS, &Profile::default(), arguments, &is_enough);
     for (mark, runs) in &found.marks {
         println!("{runs:>7} runs  {mark}");
     }
@@ -90,12 +85,13 @@ pub(crate) fn check_marks(arguments: &Arguments) -> bool {
     missing.is_empty() && found.failures.is_empty()
 }
 
-/// Searches with a count on the terminal. Each failure is printed at once, so a search that is interrupted loses none.
+/// Searches with a count on the terminal. Each failure is printed at once, and the first one is saved at once, so a
+/// search that is interrupted loses nothing.
 fn search(
     seeds: Range<u64>,
+    profile: &Profile,
     arguments: &Arguments,
     is_enough: &(dyn Fn(&Found) -> bool + Sync),
-    run: &(dyn Fn(u64) -> Outcome + Sync),
 ) -> Found {
     let is_watched = std::io::stderr().is_terminal();
     let is_enough = |found: &Found| {
@@ -104,10 +100,12 @@ fn search(
         }
         found.failures.len() >= arguments.failures.into() || is_enough(found)
     };
-    let profile = arguments.profile.iter().map(|name| format!(" --profile {name}"));
-    let flags = String::from_iter(profile.chain(arguments.mutant.map(|name| format!(" --mutant {name}"))));
+    let named = arguments.profile.iter().map(|name| format!(" --profile {name}"));
+    let flags = String::from_iter(named.chain(arguments.mutant.map(|name| format!(" --mutant {name}"))));
+    let is_saved = AtomicBool::new(false);
     let run_and_report = |seed| {
-        let outcome = run(seed);
+        let scenario = profile.scenario(seed).expect("the profile was checked");
+        let outcome = run(&scenario, Options::with(arguments.mutant));
         if !outcome.violations.is_empty() {
             let lines = outcome
                 .violations
@@ -117,6 +115,9 @@ fn search(
                 "{}  replay: cargo sim --seed {seed}{flags} --trace",
                 String::from_iter(lines)
             );
+            if !is_saved.swap(true, Ordering::Relaxed) {
+                save_shrunk(&scenario, arguments);
+            }
         }
         outcome
     };
@@ -173,21 +174,4 @@ pub(crate) fn sweep_all(arguments: &Arguments) -> bool {
         }
     }
     is_fine
-}
-
-pub(crate) fn measure_speed() -> bool {
-    match speed::measure(1_200) {
-        Ok(measured) => {
-            println!("{measured:?}");
-            println!(
-                "{:.1} simulated hours per CPU minute",
-                measured.hours_per_minute()
-            );
-            true
-        }
-        Err(violations) => {
-            violations.iter().for_each(|violation| println!("{violation}"));
-            false
-        }
-    }
 }

@@ -119,7 +119,8 @@ impl Machine {
 
     /// Returns whether no fault has damaged the present files, or taken the node out of service.
     pub(super) fn has_intact_files(&self) -> bool {
-        !(self.has_damaged_files() || self.damage.has_struck()) && self.quarantined_in.is_none()
+        !(self.is_obsolete || self.has_damaged_files() || self.damage.has_struck())
+            && self.quarantined_in.is_none()
     }
 
     /// Returns whether the directory shares its identity with a newer one, present or past.
@@ -155,7 +156,7 @@ impl World {
         mark("disasters: a node was rolled back");
         self.kill(slot, Remains::Synced, REFIT_US);
         self.machines[slot].put_copy(&copy, Provenance::RolledBack);
-        self.machines[slot].is_rotten = true;
+        self.machines[slot].is_obsolete = true;
         self.observer.roll_back(slot, &copy.view);
         Some(())
     }

@@ -127,7 +127,7 @@ pub(super) enum RepairStep {
 impl Machine {
     /// Returns whether a start may give up the state for this cause.
     pub(super) fn may_lose_state_with(&self, cause: &str) -> bool {
-        self.damage.prevents_start().is_some() || self.has_damaged_files() || self.has_failed_with(cause)
+        self.damage.prevents_start().is_some() || self.is_rotten || self.has_failed_with(cause)
     }
 
     /// Returns whether the current store is damaged or stands in for a damaged one.
@@ -171,11 +171,9 @@ impl World {
 
     /// Lets reads of the current stores fail for a while.
     pub(super) fn fail_reads(&mut self, nodes: NodeSet, prevents_start: bool, for_us: Micros) {
-        for machine in self
-            .machines
-            .iter_mut()
-            .filter(|machine| nodes.contains(machine.slot))
-        {
+        let may_fail = self.may_risk(Risk::UnreadableState);
+        let machines = self.machines.iter_mut();
+        for machine in machines.filter(|machine| may_fail && nodes.contains(machine.slot)) {
             let formed = machine
                 .process
                 .as_ref()
@@ -252,7 +250,7 @@ impl World {
     /// Notes that a process starts on a store that is marked as damaged, or on an empty one in its place.
     pub(super) fn expect_refusals(&mut self, id: ProcessId, is_stand_in: bool) {
         let machine = &mut self.machines[id.slot];
-        let (marked, is_rotten) = (machine.damage.marked, machine.is_rotten);
+        let (marked, has_lost_data) = (machine.damage.marked, machine.has_lost_data());
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
@@ -260,7 +258,7 @@ impl World {
             .node
             .raft()
             .map_or(0, |raft| raft.configuration().voters.len());
-        if is_stand_in || (marked >= Some(process.store) && voters > 1 && !is_rotten) {
+        if is_stand_in || (marked >= Some(process.store) && voters > 1 && !has_lost_data) {
             process.refuses_from = Some(0);
             if !process.node.is_state_damaged() {
                 let what = "its state is marked as damaged, but it uses it again".to_owned();

@@ -119,7 +119,7 @@ impl World {
         core.retain(|slot| !hanging.contains(slot));
         let is_enough = self.observer.decided_configuration().is_some()
             && !self.needs_all_members()
-            && !self.machines.iter().any(|machine| machine.is_rotten)
+            && !self.machines.iter().any(|machine| machine.has_lost_data())
             && core.iter().all(|slot| self.observer.is_formed(*slot))
             && self.can_go_on(&core);
         if is_enough {

@@ -241,6 +241,8 @@ pub(super) struct Machine {
     pub(super) volume: Volume,
     /// Whether the disk was corrupted. Its data may then be refused.
     pub(super) is_rotten: bool,
+    /// Whether its files are intact, but must be given up: they are an older copy, or of a second cluster.
+    pub(super) is_obsolete: bool,
     pub(super) damage: Damage,
     /// The files of history or log whose damage costs no state.
     pub(super) damaged_files: BTreeSet<String>,
@@ -313,6 +315,7 @@ impl Machine {
             crash_in_disk: None,
             crash_in_flush: None,
             is_rotten: false,
+            is_obsolete: false,
             damage: Damage::default(),
             damaged_files: BTreeSet::new(),
             given_up: Revision(0),
@@ -366,9 +369,13 @@ impl Machine {
         })
     }
 
+    pub(super) fn has_lost_data(&self) -> bool {
+        self.is_rotten || self.is_obsolete
+    }
+
     /// Returns the identity whose data is still complete.
     pub(super) fn good_identity(&self) -> Option<raftkv_raft::NodeId> {
-        (!self.is_rotten && !self.is_left_out && self.displaced_by.is_none())
+        (!self.has_lost_data() && !self.is_left_out && self.displaced_by.is_none())
             .then_some(raftkv_raft::NodeId(self.identity.0))
     }
 
@@ -387,7 +394,7 @@ impl Machine {
     /// Forgets what was true of the former files.
     pub(super) fn forget_files(&mut self) {
         self.refused_identity = None;
-        self.is_rotten = false;
+        (self.is_rotten, self.is_obsolete) = (false, false);
         self.damage = Damage::default();
         self.quarantined_in = None;
         self.is_left_out = false;

@@ -23,6 +23,7 @@ use raftkv_protocol::{
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Configuration, NodeId};
 
+use super::copies::Provenance;
 use super::machine::{self, Waiting};
 use super::promises::{Risk, Shrinking, is_quorum};
 use super::wire::answer_words;
@@ -405,7 +406,10 @@ impl World {
 
     /// Restarts a member at this address. A node that is not yet part of a cluster receives it through new flags.
     fn restart_at(&mut self, node: usize, address: Address) {
-        self.kill(node, Remains::Synced, REFIT_US);
+        // The members wait for seconds unless they have seen the former process end, and most runs are shorter.
+        let remains =
+            [Remains::Synced, Remains::PageCache, Remains::PageCache][self.machines[node].rng.usize(..3)];
+        self.kill(node, remains, REFIT_US);
         let machine = &mut self.machines[node];
         machine.is_moving = true;
         machine.address = address;
@@ -471,7 +475,11 @@ impl World {
     /// Returns whether these machines can commit entries in every configuration in force.
     pub(super) fn can_go_on(&self, core: &[usize]) -> bool {
         // A member without a log can get one only through members that have one.
-        if self.observer.decided_entries() > 0 && !core.iter().any(|&slot| self.observer.is_formed(slot)) {
+        // The observer sees the log of a restored node only at its first start.
+        let has_log = |&slot: &usize| {
+            self.observer.is_formed(slot) || self.machines[slot].provenance == Provenance::Restored
+        };
+        if self.observer.decided_entries() > 0 && !core.iter().any(has_log) {
             return false;
         }
         // Data that only a node in quarantine holds cannot be obtained by others.

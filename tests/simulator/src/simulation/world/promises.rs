@@ -6,6 +6,7 @@
 //! | a node loses its data; the voters change | a majority keeps its data, whichever of the requested changes take effect | repair.md |
 //! | a member is removed | no other removal and no move is under way | members.md |
 //! | the state of a node is damaged | another member has an intact one | repair.md |
+//! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
 //! | a node moves | it knows where all members are, and no other node moves | members.md |
 //! | two nodes exchange their addresses | each of them may move, and a third member stays | members.md |
 //! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
@@ -39,6 +40,10 @@ pub(super) enum Risk<'a> {
     Loss(&'a [usize]),
     Change(&'a Shrinking),
     DamagedState(usize),
+    /// Reads of the state fail, for a while or for good.
+    UnreadableState,
+    /// A healthy node is reported as diverged.
+    Quarantine,
     Move(usize),
     /// The two members exchange their addresses.
     Swap(usize, usize),
@@ -72,8 +77,13 @@ impl World {
                         && !other.is_damaged()
                         && self.is_good_member(other.slot)
                 };
-                !self.machines[slot].is_left_out && self.machines.iter().any(is_source)
+                !self.machines[slot].is_left_out
+                    && self.machines.iter().any(is_source)
+                    && self.may_risk(Risk::UnreadableState)
             }
+            // A node in quarantine neither sends a state nor repairs itself.
+            Risk::UnreadableState => !self.observer.has_accused(),
+            Risk::Quarantine => !self.has_damaged(),
             Risk::Move(slot) => {
                 let is_unsettled =
                     |machine: &Machine| machine.is_moving || machine.provenance == Provenance::Copy;
@@ -127,7 +137,7 @@ impl World {
             // Each founder is a voter as soon as the cluster exists.
             let plan = &self.scenario.plan;
             let spent = kept()
-                .filter(|machine| machine.is_rotten || machine.wipes > 0)
+                .filter(|machine| machine.has_lost_data() || machine.wipes > 0)
                 .count()
                 + lost.len();
             return change.is_none() && 2 * spent < plan.bootstrapping_nodes();

@@ -5,6 +5,7 @@ use raftkv_core::internal::{Input, Output};
 use raftkv_core::replica::Quarantine;
 use raftkv_protocol::{Answer, ClusterId, GroupId, NodeId, PeerMessage, RaftBody, RaftMessage};
 
+use super::promises::Risk;
 use super::store::StoreStep;
 use super::{Happening, Micros, ProcessId, World};
 
@@ -18,7 +19,7 @@ impl World {
     pub(super) fn accuse(&mut self, slot: usize, tries: u32) {
         let Some(id) = self.machines[slot]
             .process_id()
-            .filter(|_| self.settling.is_none())
+            .filter(|_| self.settling.is_none() && self.may_risk(Risk::Quarantine))
         else {
             return self.accuse_later(slot, tries);
         };

@@ -39,12 +39,12 @@ impl World {
                 .gave_up_files(id.slot, identity),
             // It waits beside its files, as if they were damaged.
             Restart::SecondCluster if self.observer.of(id.slot).is_unused_founder() => {
-                machine.is_rotten = true
+                machine.is_obsolete = true
             }
             Restart::Recheck | Restart::Mended => {}
             // A copy that counts as a move has lost what its original has acknowledged since.
             Restart::Behind if machine.runs_a_copy() => self.is_over = true,
-            _ if machine.is_rotten => {}
+            _ if machine.has_lost_data() => {}
             _ => {
                 let what = format!("gives up a data directory that is intact: {reason:?}");
                 self.observer.violate("I37", Some(id.slot), what);

@@ -27,7 +27,7 @@ const LOOK_EVERY_US: Micros = 100_000;
 /// State of a cluster that must come to rest.
 pub(super) struct Settling {
     core: Vec<usize>,
-    /// Time by which the core must have come to rest.
+    /// Time by which the core must have come to rest, and then the time by which everything must have expired.
     until: Micros,
     /// Highest term at the start.
     term: u64,
@@ -327,16 +327,16 @@ impl World {
         });
         let rests_since = self.settling.as_ref().and_then(|settling| settling.rests_since);
         match (unrest, rests_since) {
-            (Some(_), None) if self.now >= until && self.is_beyond_repair(&core) => {
+            (Some(_), _) if self.now >= until && self.is_beyond_repair(&core) => {
                 (self.is_quorum_lost, self.is_over) = (true, true);
                 return;
             }
-            (Some(_), None) if self.now >= until && self.has_no_successor() => {
+            (Some(_), _) if self.now >= until && self.has_no_successor() => {
                 self.end_hangs();
                 self.settling = None;
                 return self.settle_with(self.good_members());
             }
-            (Some((invariant, what)), None) if self.now >= until => {
+            (Some((invariant, what)), _) if self.now >= until => {
                 self.observer.violate(invariant, None, what);
                 return;
             }
@@ -345,8 +345,9 @@ impl World {
                 return;
             }
             (None, None) => {
+                let until = self.now + self.expiry_bound();
                 if let Some(settling) = &mut self.settling {
-                    settling.rests_since = Some(self.now);
+                    (settling.rests_since, settling.until) = (Some(self.now), until);
                 }
             }
             (Some(_) | None, _) => {}
@@ -362,13 +363,17 @@ impl World {
         if !plan.tenants.must_end || !is_led || !self.observer.awaits_an_end() {
             return true;
         }
-        let longest_ms = plan.tenants.session_ttl_ms.max(LONGEST_KEY_TTL_MS);
-        let longest_us = 2 * 1000 * longest_ms.max(plan.tenants.lease_ttl_ms) + self.rest_bound();
-        if self.now > since + longest_us {
+        if self.now > since + self.expiry_bound() {
             let what = "keys, leases or sessions did not expire though their deadline has passed".to_owned();
             self.observer.violate("I20", None, what);
         }
         false
+    }
+
+    fn expiry_bound(&self) -> Micros {
+        let tenants = &self.scenario.plan.tenants;
+        let longest_ms = tenants.session_ttl_ms.max(tenants.lease_ttl_ms);
+        2 * 1000 * longest_ms.max(LONGEST_KEY_TTL_MS) + self.rest_bound()
     }
 
     /// Returns whether a node outside the core leads. It may keep leading while it exchanges messages with a quorum,

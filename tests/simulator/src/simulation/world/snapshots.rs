@@ -178,7 +178,7 @@ impl World {
                 let machine = &self.machines[id.slot];
                 if warning.kind == WarningKind::HistoryLost {
                     mark("snapshot: received as a difference");
-                } else if !machine.has_damaged_files() && machine.disk.failures().is_empty() {
+                } else if !machine.has_damaged_files() && !machine.has_failed_with(&warning.text) {
                     let what = format!("reports damage on an intact disk: {}", warning.text);
                     self.observer.violate("I20", Some(id.slot), what);
                 }

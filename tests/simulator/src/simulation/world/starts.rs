@@ -42,7 +42,7 @@ impl World {
         let mut opened = self.open_directory(slot, Purpose::RepairOrRejoin);
         let machine = &mut self.machines[slot];
         let needs_others = opened.as_ref().map_or_else(Fault::is_damage, is_waiting);
-        if needs_others && !machine.is_rotten && machine.damage.prevents_start().is_some() {
+        if needs_others && !machine.has_lost_data() && machine.damage.prevents_start().is_some() {
             // The node cannot vote without this state, and the fault budget does not cover the loss of its log.
             machine.damage.undo();
             opened = self.open_directory(slot, Purpose::RepairOrRejoin);
@@ -74,7 +74,7 @@ impl World {
     /// Returns whether a node may ask for its place beside its files. Otherwise it stays down, or starts again.
     fn may_wait(&mut self, slot: usize, opened: &Opened<SimulatedDirectory>) -> bool {
         let machine = &mut self.machines[slot];
-        if !machine.is_rotten {
+        if !machine.has_lost_data() {
             let cause = opened.found.loss.as_ref().map_or("", |loss| &loss.cause);
             // Reads that keep failing can cost a node its identity, which the fault budget does not cover.
             self.refused(slot, cause, true);
@@ -113,7 +113,7 @@ impl World {
                 .take()
                 .map_or(Remains::Synced, |armed| armed.remains);
             machine.disk_after_crash(remains);
-        } else if machine.is_rotten && is_damage {
+        } else if machine.has_lost_data() && is_damage {
             // It knows no other member, so it waits for an operator.
             machine.is_given_up = true;
         } else if !machine.may_refuse_with(why) {

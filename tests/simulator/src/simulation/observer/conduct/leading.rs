@@ -1,12 +1,13 @@
 //! Checks that a leader's lease ends before the promises of its voters do (I17), and that a leader without a quorum
-//! steps down (I61).
+//! steps down, and gives up a transfer in time (I61).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_core::internal::{Input, Output, Replica};
+use raftkv_core::replica::LogEvent;
 use raftkv_protocol::RaftBody;
-use raftkv_raft::{EntryKind, LeaderLeases, Raft, RoleName, Time};
+use raftkv_raft::{EntryKind, LeaderLeases, Raft, RoleName, Time, Transition};
 
 use super::{Verdict, halves, is_quorum, received, sent};
 
@@ -25,6 +26,7 @@ pub(super) struct Leading {
     safe_until: Time,
     /// Whether it has told a successor to campaign, which overrides all promises.
     has_handed_over: bool,
+    transferring_since: Time,
     /// The peers that it has heard since it last had a quorum of them, and the time for which it has run since then.
     heard: BTreeSet<u64>,
     unheard_for: Duration,
@@ -106,6 +108,9 @@ impl Leading {
                     self.rounds.entry(*round).or_insert(now);
                 }
                 (_, Some(RaftBody::TimeoutNow)) => self.has_handed_over = true,
+                (Output::LogEvent(LogEvent::Transition(Transition::TransferStarted { .. })), _) => {
+                    self.transferring_since = now;
+                }
                 (Output::Write(write), _) => {
                     has_new_members |= write
                         .entries
@@ -114,6 +119,12 @@ impl Leading {
                 }
                 _ => {}
             }
+        }
+        if raft.transfer_target().is_some() && now.since(self.transferring_since) > timeout {
+            return Err((
+                "I61",
+                "takes no writes, because it never gives up a transfer".to_owned(),
+            ));
         }
         while let Some(old) = self
             .rounds

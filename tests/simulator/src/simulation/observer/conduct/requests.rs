@@ -105,10 +105,12 @@ impl Requests {
                 _ => {}
             }
         }
-        if now.since(self.next_look) > GRACE {
+        // The last poll counts: after a pause, a read by lease needs one more for its second check (R70).
+        let polled_at = std::mem::replace(&mut self.polled_at, now);
+        if polled_at.since(self.next_look) > GRACE {
             let first = self.pending.iter().min_by_key(|(_, pending)| pending.deadline);
             self.next_look = first.map_or(Time::NEVER, |(_, pending)| pending.deadline);
-            let late = now.since(self.next_look);
+            let late = polled_at.since(self.next_look);
             if let Some((token, Pending { request, .. })) = first.filter(|_| late > GRACE) {
                 return Err((
                     "I62",
@@ -117,14 +119,19 @@ impl Requests {
             }
         }
         committed.map_or(Ok(()), |committed| {
-            self.check_freshness(node, now, committed.index)
+            self.check_freshness(node, now, polled_at < now, committed.index)
         })
     }
 
     /// Every kind of linearizable read, and each read with a limit of staleness, relies on the time as of which the node
     /// takes its state for complete.
-    fn check_freshness(&mut self, node: &Replica, now: Time, committed: u64) -> Verdict {
-        let is_first_poll_now = std::mem::replace(&mut self.polled_at, now) < now;
+    fn check_freshness(
+        &mut self,
+        node: &Replica,
+        now: Time,
+        is_first_poll_now: bool,
+        committed: u64,
+    ) -> Verdict {
         if is_first_poll_now && self.committed.back().is_none_or(|(_, known)| *known < committed) {
             self.committed.push_back((now, committed));
         }
