@@ -289,19 +289,19 @@ impl World {
             return false;
         };
         let (local, heard) = (machine.clock.local(self.now), &process.heard);
-        let with_log = |identity: NodeId| {
-            let mut others = self.machines.iter().filter(|other| other.slot != slot);
-            others.find(|other| {
+        // A copy can have the same identity at another address.
+        let with_log = |identity: NodeId, address: &Address| {
+            let there = self.slot_of(address).map(|other| &self.machines[other]);
+            there.filter(|other| {
                 other.identity == identity && self.observer.of(other.slot).is_formed(other.slot)
             })
         };
         let mut callers = heard
             .callers
-            .values()
-            .filter(|(_, at)| local.since(*at) < CALL_COUNTS);
+            .iter()
+            .filter(|(_, (_, at))| local.since(*at) < CALL_COUNTS);
         let mut former = machine.former_members.iter();
-        let is_still_there =
-            |member: &Member| with_log(member.identity).is_some_and(|it| it.address == member.address);
+        let is_still_there = |member: &Member| with_log(member.identity, &member.address).is_some();
         // A joint configuration also names the members that leave.
         let keeps_its_place = |caller: &Machine| {
             let staying = caller
@@ -319,7 +319,9 @@ impl World {
         };
         let objection = if local.since(heard.started_at) < FOUNDING_WAIT {
             Some("without listening for one")
-        } else if callers.any(|(caller, _)| with_log(*caller).is_some_and(keeps_its_place)) {
+        } else if callers
+            .any(|(address, (caller, _))| with_log(*caller, address).is_some_and(keeps_its_place))
+        {
             Some("although a member of another one calls it")
         } else if heard.damaged_callers.iter().any(still_waits) {
             Some("although a node with damaged files calls it")
