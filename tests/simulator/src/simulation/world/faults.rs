@@ -5,6 +5,7 @@ use raftkv_raft::simulation::mark;
 use super::clients::Reply;
 use super::machine::{ArmedCrash, Process, Waiting};
 use super::promises::Risk;
+use super::workers::Worker;
 use super::{Happening, Machine, Micros, World};
 use crate::simulation::random::exponential;
 use crate::simulation::schedule::{Action, DiskCall, LeaderFault, NodeSet, Remains};
@@ -392,6 +393,13 @@ impl World {
             format!("{remains:?} remains")
         });
         self.observer.at(slot).crashed(slot);
+        // A snapshot that does not fit costs the history (R130), and its job reports that only at its end.
+        let is_low = self.machines[slot].disk.room_bytes() < self.scenario.plan.store.reserve_bytes;
+        if is_low && process.workers.jobs_of(Worker::SnapshotIn) > 0 {
+            self.observer
+                .at(slot)
+                .past_given_up(process.history.oldest_kept());
+        }
         process.workers.mark_crash();
         let is_reported = remains == Remains::PageCache && self.scenario.plan.network.resets_told;
         for waiting in process.waiting.into_values() {
