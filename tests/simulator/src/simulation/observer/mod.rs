@@ -193,7 +193,7 @@ pub(crate) struct Observer {
     limits: AppendLimits,
     elections: u64,
     /// Time of the last commit, and the longest time between two.
-    committed_at: Option<Micros>,
+    pub(crate) committed_at: Option<Micros>,
     longest_gap_us: Micros,
     violations: Vec<Violation>,
     only_invariant: Option<String>,

@@ -8,7 +8,7 @@
 //! | the state of a node is damaged | another member has an intact one | repair.md |
 //! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
 //! | a node moves | it knows where all members are, and no other node moves | members.md |
-//! | two nodes exchange their addresses | each of them may move, and a third member stays | members.md |
+//! | two nodes exchange their addresses | each of them may move, and each is in a quorum without the other | members.md |
 //! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
 //! | a copy or a former machine runs | it is the only copy in use, and the others have stored the last change | members.md |
 //! | a directory is recovered | it is intact | disasters.md |
@@ -95,7 +95,8 @@ impl World {
                     && self.knows_where_all_are(slot)
             }
             Risk::Swap(one, other) => {
-                self.good_members().len() > 2
+                self.keeps_quorum(&[one], None)
+                    && self.keeps_quorum(&[other], None)
                     && self.may_risk(Risk::Move(one))
                     && self.may_risk(Risk::Move(other))
             }
@@ -122,11 +123,12 @@ impl World {
 
     /// Returns whether a majority of each configuration that can come about has all data without these machines.
     fn keeps_quorum(&self, lost: &[usize], change: Option<&Shrinking>) -> bool {
-        let kept = || {
-            self.machines
-                .iter()
-                .filter(|machine| !lost.contains(&machine.slot))
+        // Two nodes that have exchanged their addresses cannot vote for each other.
+        let unheard = self.machines.iter().filter(|machine| machine.is_moving).nth(1);
+        let is_kept = |machine: &&Machine| {
+            !lost.contains(&machine.slot) && unheard.is_none_or(|one| one.slot != machine.slot)
         };
+        let kept = || self.machines.iter().filter(is_kept);
         let mut possible = Vec::from_iter(
             self.observer
                 .configurations_in_force()

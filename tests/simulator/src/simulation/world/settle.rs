@@ -331,7 +331,9 @@ impl World {
                 (self.is_quorum_lost, self.is_over) = (true, true);
                 return;
             }
-            (Some(_), _) if self.now >= until && self.has_no_successor() => {
+            (Some(_), _)
+                if self.now >= until && (self.has_no_successor() || self.is_led_over_bad_links(&core)) =>
+            {
                 self.end_hangs();
                 self.settling = None;
                 return self.settle_with(self.good_members());
@@ -381,6 +383,12 @@ impl World {
     fn is_led_from_outside(&self, core: &[usize]) -> bool {
         self.leader()
             .is_some_and(|leader| !core.contains(&leader) && !self.hanging().contains(&leader))
+    }
+
+    /// Returns whether such a leader loses messages, but still commits. It need not give way (docs/reference/nodes.md).
+    fn is_led_over_bad_links(&self, core: &[usize]) -> bool {
+        let has_committed = self.observer.committed_at > Some(self.now.saturating_sub(self.rest_bound() / 2));
+        self.is_led_from_outside(core) && self.scenario.plan.network.lost_ppm > 0 && has_committed
     }
 
     /// Returns the operations that members of the core have yet to serve for the checker. If the leader is outside the
