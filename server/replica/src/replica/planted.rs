@@ -188,6 +188,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a founder without a log stays outside for good once its `--peers` have been updated (I20)",
     ),
     (
+        "late_request_hides_a_member",
+        "an empty node founds a cluster, because a late join request shows a member without its log (R102)",
+    ),
+    (
         "founded_beside_damaged_files",
         "an empty node founds a cluster while a damaged member calls it (R102)",
     ),

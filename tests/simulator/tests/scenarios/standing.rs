@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use raftkv_protocol::internal::{Message, NodeMessage, Occasion, Pieces, WantedRows};
-use raftkv_protocol::{Consistency, ErrorCode, NodeId, Revision};
+use raftkv_protocol::{Consistency, ErrorCode, NodeId, PeerMessage, Revision};
 
 use super::steps::{
-    Cluster, WHILE, address, code, config, damage, get, has, installs, list, move_node3, name, put, remove,
-    removed_by_force, reports_ready, site_with, tiny, transfer, wait_beside, wait_for, why_not_ready, write,
-    write_many,
+    Cluster, Moves, WHILE, address, code, config, damage, get, has, installs, list, move_node3, name, put,
+    remove, removed_by_force, reports_ready, site_with, tiny, transfer, wait_beside, wait_for, why_not_ready,
+    write, write_many,
 };
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};
@@ -428,6 +428,28 @@ fn r102_no_cluster_is_founded_while_a_damaged_member_calls() {
         advice.contains("Do not add this node there") && !advice.contains("member add"),
         "{advice}"
     );
+}
+
+#[test]
+fn r102_a_late_message_from_before_its_log_does_not_hide_a_member() {
+    let mut cluster = site(3, 0, 10);
+    cluster.kill(2);
+    cluster.wipe(0);
+    list(&mut cluster, 0, &[]);
+    cluster.start_with(0, |start| {
+        start.settings.founding_wait = raftkv_core::internal::FOUNDING_WAIT
+    });
+    cluster.run_for(Duration::from_millis(250));
+    cluster.isolate(1);
+    cluster.run_for(Duration::from_millis(10));
+    // The third member has lost its disk, and the second has once been empty too.
+    let [second, mut third] = [1, 2].map(|machine| cluster.settings(machine).introduction.clone());
+    third.identity = NodeId(7);
+    for empty in [second, third] {
+        cluster.inject(0, PeerMessage::Introduce(empty));
+    }
+    cluster.run_for(Duration::from_secs(1));
+    assert!(!cluster.is_formed(0));
 }
 
 #[test]

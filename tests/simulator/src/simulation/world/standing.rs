@@ -40,9 +40,9 @@ pub(super) struct Heard {
     incarnation: Option<u64>,
     /// Whether its original has answered it.
     is_known_copy: bool,
-    /// The addresses of processes that have told it that they are copies, and whether they have announced themselves since.
-    /// The reply to an earlier announcement can still be on its way out.
-    copies: BTreeMap<Address, bool>,
+    /// The addresses of processes that have told it that they are copies, and the number of its polls since. The first one can
+    /// still have the replies to earlier announcements.
+    copies: BTreeMap<Address, u32>,
     /// The members that have called it while it had no log, with their last call.
     callers: BTreeMap<Address, (NodeId, Time)>,
     /// Likewise the nodes that wait beside damaged files.
@@ -93,12 +93,6 @@ impl World {
             return;
         };
         let (node, heard) = (&process.node, &mut process.heard);
-        if let Message::Node(NodeMessage::Statement(statement)) = message
-            && let Occasion::Announces(caller) = &statement.occasion
-            && let Some(has_announced) = heard.copies.get_mut(&caller.address)
-        {
-            *has_announced = true;
-        }
         if let Message::Node(NodeMessage::Statement(statement)) = message
             && statement.account.condition == Condition::Damaged
             && let Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) =
@@ -164,7 +158,7 @@ impl World {
             }
             Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)))
                 if reply.membership_status == MembershipStatus::Welcome
-                    && receiver.is_some_and(|address| heard.copies.get(&address) == Some(&true)) =>
+                    && receiver.is_some_and(|address| heard.copies.get(&address) > Some(&1)) =>
             {
                 "welcomes a copy that has run beside its original"
             }
@@ -186,6 +180,9 @@ impl World {
 
     /// Checks the part that a node takes after a poll. Returns whether the manual still promises anything.
     pub(super) fn check_standing(&mut self, id: ProcessId, outputs: &[Output]) -> bool {
+        if let Some(process) = self.machines[id.slot].process_of(id.life) {
+            process.heard.copies.values_mut().for_each(|polls| *polls += 1);
+        }
         let machine = &self.machines[id.slot];
         let Some((process, raft)) = machine
             .process

@@ -15,7 +15,7 @@ use raftkv_protocol::{
     MembershipMessage, MembershipStatus, PeerMessage, VersionMessage,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::{mark, planted};
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use self::rejoining::Rejoining;
 use super::bootstrap::Bootstrapped;
@@ -117,6 +117,9 @@ impl Newcomer {
 
     /// Handles an input. Returns the first entry of the log if a member has let this node in.
     pub(crate) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Option<Bootstrapped> {
+        if self.statements.is_overtaken(now, &input) && !mutant("late_request_hides_a_member") {
+            return None;
+        }
         match self.statements.hear(now, input)? {
             Input::Peer(PeerMessage::Introduce(theirs)) => self.meet(now, &theirs, out),
             Input::Message(NodeMessage::Restored { introduction, .. }) => self.meet(now, &introduction, out),

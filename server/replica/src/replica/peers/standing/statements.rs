@@ -181,6 +181,16 @@ impl Statements {
         Some(input)
     }
 
+    /// Returns whether an input shows a node without a log, although that node has just spoken with one. No identity returns
+    /// without its log (R98), so the input is the older statement.
+    pub(super) fn is_overtaken(&self, now: Time, input: &Input) -> bool {
+        let without_log = statement_in(input, now).filter(|(_, said)| said.cluster.is_none());
+        without_log.is_some_and(|(address, said)| {
+            let known = self.at(now, address);
+            known.is_some_and(|known| known.identity == said.identity && known.cluster.is_some())
+        })
+    }
+
     fn note_version(&mut self, now: Time, message: &VersionMessage) {
         if let VersionMessage::NewNode { identity, highest } = *message {
             self.versions
