@@ -25,11 +25,12 @@ impl World {
     pub(super) fn damage_cold(&mut self, slot: usize) {
         let may_expend = self.may_risk(Risk::Loss(&[slot]));
         let machine = &mut self.machines[slot];
-        // A snapshot copies the files that it has verified without another check.
+        // A snapshot copies the files that it has verified without another check. A node exits if the files that its repair
+        // writes are damaged twice (docs/operations/repair.md).
         let process = machine
             .process
             .as_ref()
-            .filter(|process| !process.snapshots.is_sending());
+            .filter(|process| !process.snapshots.is_sending() && !process.is_giving_up);
         let Some((process, reader)) = process.and_then(|process| Some((process, process.reader.as_ref()?)))
         else {
             return;
