@@ -11,7 +11,7 @@ use super::{Happening, Micros, World};
 use crate::simulation::operators::SparesCome;
 use crate::simulation::plan::{Ending, Plan};
 use crate::simulation::random::{Stream, stream};
-use crate::simulation::schedule::{Asked, NodeSet};
+use crate::simulation::schedule::{Action, Asked, NodeSet};
 use crate::simulation::trace::Traced;
 
 /// Maximum time to live of keys with their own deadline.
@@ -385,10 +385,14 @@ impl World {
             .is_some_and(|leader| !core.contains(&leader) && !self.hanging().contains(&leader))
     }
 
-    /// Returns whether such a leader loses messages, but still commits. It need not give way (docs/reference/nodes.md).
+    /// Returns whether such a leader has lossy or slow links, but still commits. It need not give way (docs/reference/nodes.md).
     fn is_led_over_bad_links(&self, core: &[usize]) -> bool {
         let has_committed = self.observer.committed_at > Some(self.now.saturating_sub(self.rest_bound() / 2));
-        self.is_led_from_outside(core) && self.scenario.plan.network.lost_ppm > 0 && has_committed
+        let network = &self.scenario.plan.network;
+        let is_slow = |fault: &Action| matches!(fault, Action::SlowLink { .. });
+        let is_bad = network.lost_ppm + network.corrupted_ppm + network.reordered_ppm > 0
+            || self.lasting.values().any(is_slow);
+        self.is_led_from_outside(core) && is_bad && has_committed
     }
 
     /// Returns the operations that members of the core have yet to serve for the checker. If the leader is outside the
