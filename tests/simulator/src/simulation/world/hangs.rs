@@ -105,7 +105,7 @@ impl World {
     pub(super) fn hanging_at_the_gate(&self) -> Option<usize> {
         let thread = |slot: &usize| Some(self.machines[*slot].process.as_ref()?.hang.as_ref()?.thread);
         let mut hanging = self.hanging().into_iter();
-        hanging.find(|slot| thread(slot) != Some(Thread::Lookup))
+        hanging.find(|slot| !self.machines[*slot].is_left_out && thread(slot) != Some(Thread::Lookup))
     }
 
     /// Returns the members without a hang, if some thread hangs and they can do without its node. Otherwise all
