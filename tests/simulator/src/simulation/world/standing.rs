@@ -3,7 +3,7 @@
 //!
 //! Some promises there end when a copy has taken a further step, such as a change of the members. The run then ends too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftkv_core::data_directory::fence;
@@ -47,6 +47,8 @@ pub(super) struct Heard {
     callers: BTreeMap<Address, (NodeId, Time)>,
     /// Likewise the nodes that wait beside damaged files.
     damaged_callers: BTreeMap<Address, Time>,
+    /// The addresses that can count as silent, because it has got a late request of a former identity there.
+    doubtful: BTreeSet<Address>,
     /// The first round of heartbeats in which its leader has shown that it has lost acknowledged entries.
     behind_since: Option<u64>,
 }
@@ -87,12 +89,21 @@ impl Machine {
 impl World {
     /// Notes a message that a process is about to handle.
     pub(super) fn note_heard(&mut self, id: ProcessId, message: &Message) {
+        let asker = match message {
+            Message::Peer(PeerMessage::Introduce(asker)) => Some(asker),
+            Message::Peer(PeerMessage::Membership(MembershipMessage::JoinRequest(it))) => {
+                Some(&it.introduction)
+            }
+            _ => None,
+        };
+        let former = asker.filter(|asker| self.machines.iter().all(|one| one.identity != asker.identity));
         let machine = &mut self.machines[id.slot];
         let (local, provenance) = (machine.clock.local(self.now), machine.provenance);
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
         let (node, heard) = (&process.node, &mut process.heard);
+        heard.doubtful.extend(former.map(|asker| asker.address.clone()));
         if let Message::Node(NodeMessage::Statement(statement)) = message
             && statement.account.condition == Condition::Damaged
             && let Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) =
@@ -293,10 +304,12 @@ impl World {
                 other.identity == identity && self.observer.of(other.slot).is_formed(other.slot)
             })
         };
+        let counts =
+            |address: &Address, at: Time| local.since(at) < CALL_COUNTS && !heard.doubtful.contains(address);
         let mut callers = heard
             .callers
             .iter()
-            .filter(|(_, (_, at))| local.since(*at) < CALL_COUNTS);
+            .filter(|(address, (_, at))| counts(address, *at));
         let mut former = machine.former_members.iter();
         let is_still_there = |member: &Member| with_log(member.identity, &member.address).is_some();
         // A joint configuration also names the members that leave.
@@ -312,7 +325,7 @@ impl World {
         };
         let still_waits = |(address, at): (&Address, &Time)| {
             let caller = self.slot_of(address).map(|slot| &self.machines[slot]);
-            local.since(*at) < CALL_COUNTS && caller.is_some_and(|caller| caller.refused_identity.is_some())
+            counts(address, *at) && caller.is_some_and(|caller| caller.refused_identity.is_some())
         };
         let objection = if local.since(heard.started_at) < FOUNDING_WAIT {
             Some("without listening for one")
