@@ -104,6 +104,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "granting a pre-vote restarts the election timer (R6)",
     ),
     (
+        "transfer_never_given_up",
+        "a leader takes no writes any more after its successor has failed during a transfer (R67)",
+    ),
+    (
         "pause_counts_as_a_slow_vote",
         "a node that was suspended while it stored a vote waits as long again before it campaigns (R7)",
     ),

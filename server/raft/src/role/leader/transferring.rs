@@ -68,6 +68,7 @@ impl Leader {
     }
 
     pub(super) fn transfer_deadline(&self) -> Time {
+        planted!("transfer_never_given_up" => return Time::NEVER);
         self.transfer
             .as_ref()
             .map_or(Time::NEVER, |transfer| transfer.deadline)

@@ -78,6 +78,8 @@ pub(super) struct Losses {
     pub(super) floor: Revision,
     is_forbidden: bool,
     pending: Option<Pending>,
+    /// The memtable whose new files are being written. A reader can meanwhile find damage in a later one.
+    in_repair: Option<MemtableNumber>,
     cause: String,
     has_news: bool,
     /// Files and offsets of damaged values.
@@ -92,9 +94,15 @@ impl Losses {
         }
     }
 
-    /// The memtable that no trim may drop, because it gets new files.
-    pub(super) fn being_replaced(&self) -> Option<MemtableNumber> {
+    /// The newest memtable that gets new files.
+    fn being_replaced(&self) -> Option<MemtableNumber> {
         self.pending?.memtable
+    }
+
+    /// The first memtable that no trim may drop, because it gets new files.
+    pub(super) fn needed_from(&self) -> Option<MemtableNumber> {
+        planted!("trim_deletes_the_files_of_a_repair" => return self.being_replaced());
+        self.in_repair.or(self.being_replaced())
     }
 
     fn add(&mut self, found: Pending, error: &StoreError) {
@@ -235,6 +243,7 @@ impl<D: Disk> History<D> {
                 .filter(|pending| pending.memtable <= kept.ingested)?;
             let damaged = pending.memtable.and_then(|number| kept.find(number));
             if let Some(damaged) = &damaged {
+                kept.losses.in_repair = Some(damaged.number);
                 kept.refuse_through(store, damaged);
                 Arc::make_mut(&mut kept.memtables).retain(|g| g.number >= damaged.number);
             }
@@ -268,6 +277,7 @@ impl<D: Disk> History<D> {
     /// Ends the repair, unless readers have met further damage.
     pub(in crate::store) fn note_repaired(&self, repaired: Pending) {
         self.shared.change(|kept| {
+            kept.losses.in_repair = None;
             let done = kept.losses.pending.take_if(|pending| *pending == repaired);
             kept.losses.has_news |= done.is_some();
         });

@@ -326,7 +326,7 @@ fn forget<F: crate::disk::DiskFile>(
     kept.oldest_kept = kept.oldest_kept.max(oldest_kept);
     let needed_from = kept.ingested;
     planted!("history_trimmed_before_the_ingest" => let needed_from = super::planted::last_with_images(kept));
-    let needed_from = needed_from.min(kept.losses.being_replaced().or(needed_from));
+    let needed_from = needed_from.min(kept.losses.needed_from().or(needed_from));
     let may_go = |memtable: &&Arc<MemtableHistory<F>>| {
         Some(memtable.number) < needed_from && memtable.span().last < kept.oldest_kept
     };
@@ -348,7 +348,7 @@ fn forget<F: crate::disk::DiskFile>(
 /// Removes the memtables that have neither events nor a gap in the revisions, and returns them. The first one stays, because it
 /// marks the start of history, and so do those that a start or a repair needs.
 fn forget_empty<F: crate::disk::DiskFile>(kept: &mut Kept<F>) -> Vec<Arc<MemtableHistory<F>>> {
-    let needed_from = kept.ingested.min(kept.losses.being_replaced().or(kept.ingested));
+    let needed_from = kept.ingested.min(kept.losses.needed_from().or(kept.ingested));
     let is_needless = |memtable: &mut Arc<MemtableHistory<F>>| {
         Some(memtable.number) < needed_from && memtable.ends_without_events() == Some(memtable.span().before)
     };

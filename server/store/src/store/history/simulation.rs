@@ -27,6 +27,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "reads of later revisions search a damaged memtable, and are refused until it is flushed",
     ),
     (
+        "trim_deletes_the_files_of_a_repair",
+        "after damage in a second file, a trim deletes the files that a repair is writing, and the node stops (I35)",
+    ),
+    (
         "damaged_history_given_up_only_in_memory",
         "the replaced values of a damaged memtable are deleted, while its files stay",
     ),

@@ -171,6 +171,42 @@ fn a_reader_gives_up_history_through_the_damaged_memtable_and_no_more() {
     }
 }
 
+#[test]
+fn a_trim_spares_the_files_of_a_repair_although_a_later_memtable_is_damaged_meanwhile() {
+    thread_local! {
+        /// The number of syncs that pass before the damage and the trim.
+        static WAITING: RefCell<Option<(usize, History<SimulatedDisk>)>> = const { RefCell::new(None) };
+    }
+    let interfere = |step| match WAITING.with_borrow_mut(|waiting| waiting.take_if(|_| step == Step::Sync)) {
+        Some((0, history)) => {
+            assert!(history.give_up_file(&StoreError::Damaged {
+                file: file(3, "events"),
+                offset: 0,
+                what: "a bad block".into(),
+            }));
+            history.trim(Revision(12)).unwrap();
+        }
+        Some((syncs, history)) => WAITING.set(Some((syncs - 1, history))),
+        None => {}
+    };
+    for syncs in 0..5 {
+        let mut applier = written();
+        applier.disk().flip_bit(&file(2, "events"), 70, 1).unwrap();
+        assert_eq!(last_refused(&applier), 9);
+        WAITING.set(Some((syncs, applier.history().clone())));
+        suspend_with(Some(interfere));
+        let repaired = applier.history().finish_repair(applier.base());
+        suspend_with(None);
+        assert!(
+            repaired.is_ok() && WAITING.take().is_none(),
+            "{syncs}: {repaired:?}"
+        );
+        applier.history().finish_repair(applier.base()).unwrap();
+        applier.restart();
+        assert_eq!(last_refused(&applier), 13);
+    }
+}
+
 /// Damages the second memtable, and repairs it on a disk that loses its next `lost` writes.
 fn repair_with_lost_writes(applier: &Applier, lost: usize) -> Result<(), StoreError> {
     thread_local! {
