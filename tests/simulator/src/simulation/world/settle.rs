@@ -331,9 +331,7 @@ impl World {
                 (self.is_quorum_lost, self.is_over) = (true, true);
                 return;
             }
-            (Some(_), _)
-                if self.now >= until && (self.has_no_successor() || self.is_led_over_bad_links(&core)) =>
-            {
+            (Some(_), _) if self.now >= until && (self.has_no_successor() || self.has_poor_leader(&core)) => {
                 self.end_hangs();
                 self.settling = None;
                 return self.settle_with(self.good_members());
@@ -385,14 +383,21 @@ impl World {
             .is_some_and(|leader| !core.contains(&leader) && !self.hanging().contains(&leader))
     }
 
-    /// Returns whether such a leader has lossy or slow links, but still commits. It need not give way (docs/reference/nodes.md).
-    fn is_led_over_bad_links(&self, core: &[usize]) -> bool {
+    /// Returns whether such a leader has lossy or slow links but still commits, or has a damaged state and reaches no
+    /// successor. It need not give way (docs/reference/nodes.md).
+    fn has_poor_leader(&self, core: &[usize]) -> bool {
         let has_committed = self.observer.committed_at > Some(self.now.saturating_sub(self.rest_bound() / 2));
         let network = &self.scenario.plan.network;
         let is_slow = |fault: &Action| matches!(fault, Action::SlowLink { .. });
         let is_bad = network.lost_ppm + network.corrupted_ppm + network.reordered_ppm > 0
             || self.lasting.values().any(is_slow);
-        self.is_led_from_outside(core) && is_bad && has_committed
+        let is_stranded = |leader: usize| {
+            self.machines[leader].is_damaged()
+                && core
+                    .iter()
+                    .any(|slot| self.network.is_cut(leader, *slot) || self.network.is_cut(*slot, leader))
+        };
+        self.is_led_from_outside(core) && (is_bad && has_committed || self.leader().is_some_and(is_stranded))
     }
 
     /// Returns the operations that members of the core have yet to serve for the checker. If the leader is outside the
