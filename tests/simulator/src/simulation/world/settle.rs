@@ -11,7 +11,7 @@ use super::{Happening, Micros, World};
 use crate::simulation::operators::SparesCome;
 use crate::simulation::plan::{Ending, Plan};
 use crate::simulation::random::{Stream, stream};
-use crate::simulation::schedule::{Action, Asked, NodeSet};
+use crate::simulation::schedule::{Action, Asked, NodeSet, Remains};
 use crate::simulation::trace::Traced;
 
 /// Maximum time to live of keys with their own deadline.
@@ -331,7 +331,12 @@ impl World {
                 (self.is_quorum_lost, self.is_over) = (true, true);
                 return;
             }
-            (Some(_), _) if self.now >= until && (self.has_no_successor() || self.has_poor_leader(&core)) => {
+            (Some(_), _) if self.now >= until && self.has_poor_leader(&core) => {
+                self.kill(self.leader().expect("it leads"), Remains::PageCache, 0);
+                self.settling = None;
+                return self.settle_with(core);
+            }
+            (Some(_), _) if self.now >= until && self.has_no_successor() => {
                 self.end_hangs();
                 self.settling = None;
                 return self.settle_with(self.good_members());
@@ -384,7 +389,7 @@ impl World {
     }
 
     /// Returns whether such a leader has lossy or slow links but still commits, or has a damaged state and reaches no
-    /// successor. It need not give way (docs/reference/nodes.md).
+    /// successor. It need not give way, so an operator stops it (docs/reference/nodes.md).
     fn has_poor_leader(&self, core: &[usize]) -> bool {
         let has_committed = self.observer.committed_at > Some(self.now.saturating_sub(self.rest_bound() / 2));
         let network = &self.scenario.plan.network;
