@@ -1,7 +1,7 @@
 //! The start and the end of a repair of the state, which concern all parts (`state_repair.rs`).
 
 use raftkv_protocol::{RaftBody, RaftMessage, Repair};
-use raftkv_raft::simulation::{mutant, planted};
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{Fetch, Time};
 
 use super::Formed;
@@ -64,16 +64,15 @@ impl Formed {
         self.core.is_damaged = true;
         self.core.raft.pause_applying();
         self.unapplied.clear();
-        // No flush is repeated any more, so one that has found the disk full would keep the node at the floor for good.
-        if !mutant("damaged_node_waits_for_its_flush") {
-            self.core.space.end_flush();
-        }
         // The users of this state become outdated, or are missing.
         self.starting.state_replaced();
         self.core.ending = Some(Ending::Diverged {
             explanation: DAMAGED.to_owned(),
         });
         self.end_requests(out);
+        planted!("damaged_node_waits_for_its_flush" => return);
+        // No flush is repeated any more, so one that has found the disk full would keep the node at the floor for good.
+        self.core.space.end_flush();
     }
 
     /// Handles the events of the repair, and drops the results of work on a damaged state. Returns all others.
