@@ -22,7 +22,7 @@ use raftkv_raft::{Configuration, NodeId};
 
 use super::World;
 use super::copies::{KeptCopy, Provenance};
-use super::machine::{Machine, Process};
+use super::machine::Machine;
 
 /// A change of the voters that can cost a quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -182,17 +182,18 @@ impl World {
     /// other again. Without its own last move, its directory is like an older copy.
     fn knows_where_all_are(&self, node: usize) -> bool {
         let machine = &self.machines[node];
-        let is_written = |process: &Process| process.syncing.is_none() && process.writes.is_empty();
-        let Some(known) = &machine.known_members else {
+        let (Some(known), Some(process)) = (&machine.known_members, &machine.process) else {
             return false;
         };
         let decided = self.observer.decided_configuration();
         let are_all = decided.is_some_and(|decided| known.configuration() == **decided);
         let are_there = self.machines[..self.scenario.plan.nodes].iter().all(|other| {
             let stored = known.everyone().find(|member| member.identity == other.identity);
-            stored.is_none_or(|member| member.address == other.address)
+            // A crash can have undone the snapshot from which the node had its members.
+            let is_remembered = || process.node.receiver_at(&other.address) == Some(other.identity);
+            stored.is_none_or(|member| member.address == other.address && is_remembered())
         });
-        machine.process.as_ref().is_some_and(is_written) && are_all && are_there
+        process.syncing.is_none() && process.writes.is_empty() && are_all && are_there
     }
 }
 
