@@ -12,7 +12,8 @@ const AMPLE_SPREAD: Duration = Duration::from_millis(300);
 /// Settings of one Raft group on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// Interval between a leader's heartbeats. Must be equal on all members.
+    /// Interval between a leader's heartbeats. It is up to twice as long while all members answer them. Must be equal on
+    /// all members.
     pub heartbeat_interval: Duration,
     /// Minimum election time-out T; each one is drawn from [T, 1.5 T), or from up to [T, 2T) if T is short
     /// (R7). Must be equal on all members.
@@ -20,8 +21,8 @@ pub struct Config {
     /// Lower limit for the election time-out of every voter. Leases are computed from it, so that they are
     /// safe even if the time-outs are not equal.
     pub least_election_timeout: Duration,
-    /// Delay before a new commit index is sent to the followers without further entries, so that they apply
-    /// it.
+    /// Time for which a new commit index waits for further entries to carry it, if entries arrive at shorter intervals.
+    /// A read waits as long for the quickest voters, before the leader asks the others.
     pub commit_notice_delay: Duration,
     /// Upper limit of the random delay before a follower requests pre-votes because the connection to the
     /// leader's process was reset. It is long enough that two followers rarely collide, and short compared to
@@ -75,6 +76,15 @@ impl Config {
     /// Upper limit of the random part of an election time-out. All of it may be time without a leader.
     pub(crate) fn election_spread(&self) -> Duration {
         AMPLE_SPREAD.clamp(self.election_timeout / 2, self.election_timeout)
+    }
+
+    /// Interval between heartbeats while all members answer them. Three of them fit into the time-out of any voter and
+    /// into a lease, and four into the configured time-out. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rest_interval(&self) -> Duration {
+        let longest = (self.least_election_timeout / 3).min(self.election_timeout / 4);
+        longest.clamp(self.heartbeat_interval, self.heartbeat_interval * 2)
     }
 
     /// Checks that every setting is usable and that they fit together.

@@ -82,6 +82,11 @@ impl ReadRounds {
         self.distance.interval()
     }
 
+    /// Returns whether a round that was sent for reads still waits for its quorum.
+    pub(crate) fn is_under_way(&self) -> bool {
+        !self.under_way.is_empty()
+    }
+
     /// Time from which the gathered reads should start a round.
     pub(crate) fn round_due(&self) -> Time {
         if self.gathering.is_empty() || self.under_way.len() >= MAX_READ_ROUNDS {

@@ -41,7 +41,10 @@ impl PeerTraffic {
         };
         let Some(counts) = self.of(message.to) else { return };
         counts.sent_bytes += bytes as u64;
-        if let RaftBody::Heartbeat { round, .. } = message.body
+        // A heartbeat without a round gets no answer.
+        if let RaftBody::Heartbeat {
+            round: round @ 1.., ..
+        } = message.body
             && counts.timed.is_none_or(|((term, _), _)| term != message.term)
         {
             counts.timed = Some(((message.term, round), now()));

@@ -21,7 +21,7 @@ use std::time::Duration;
 use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Header, Response};
 use raftkv_raft::Time;
-use tokio::time::{Instant, Sleep};
+use tokio::time::Sleep;
 
 use self::reports::Reports;
 use super::inbox::Inbox;
@@ -167,8 +167,7 @@ impl NodeLoop {
             let until = self
                 .shutdown_until
                 .map_or(Time::NEVER, |until| until.min(self.soon()));
-            self.alarm
-                .arm(self.clock.instant(self.node.next_deadline().min(until)));
+            self.alarm.arm(self.node.next_deadline().min(until), self.clock);
             tokio::select! {
                 biased;
                 () = self.event_queue.wait() => {}
@@ -535,22 +534,25 @@ impl NodeLoop {
     }
 }
 
-/// Timer that is only reset when it must fire earlier or has fired. Deadlines mostly move to later times, and
-/// firing early costs one empty batch.
+/// Timer that fires only at the last deadline that it was given.
 struct Alarm {
+    at: Time,
     sleep: Pin<Box<Sleep>>,
 }
 
 impl Alarm {
     fn new() -> Alarm {
         Alarm {
+            at: Time(0),
             sleep: Box::pin(tokio::time::sleep(Duration::ZERO)),
         }
     }
 
-    fn arm(&mut self, at: Instant) {
-        if self.sleep.is_elapsed() || at < self.sleep.deadline() {
-            self.sleep.as_mut().reset(at);
+    /// Replaces the timer. After `Sleep::reset` to a later time, tokio would still wake the thread at the earlier one.
+    fn arm(&mut self, at: Time, clock: Clock) {
+        if at != self.at || self.sleep.is_elapsed() {
+            self.at = at;
+            self.sleep.set(tokio::time::sleep_until(clock.instant(at)));
         }
     }
 }

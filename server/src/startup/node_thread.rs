@@ -31,8 +31,8 @@ use crate::workers::{
     CurrentBase, LogSetup, LogWorkers, Periodic, SnapshotWorkers, StoreWorkers, measure, watch_worker,
 };
 
-/// Interval between measurements of the free disk space.
-const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause after a measurement of the free disk space has failed.
+const MEASURE_RETRY: Duration = Duration::from_millis(100);
 
 /// Minimum interval between two tests of files that have failed.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,9 +94,9 @@ fn run(setup: NodeSetup) -> Result<(), ServerError> {
 async fn serve(mut setup: NodeSetup) -> Result<(), ServerError> {
     let (disk, damage) = (setup.storage.disk.clone(), setup.storage.damage.take());
     let shutdown_timeout = setup.context.bounds.shutdown_timeout;
-    let recheck = setup.storage.recheck.take();
+    let (recheck, reserve_bytes) = (setup.storage.recheck.take(), setup.storage.reserve_bytes);
     let parts = assemble(setup)?;
-    let mut periodic = start_periodic_work(&disk, &parts)?;
+    let mut periodic = start_periodic_work(&disk, reserve_bytes, &parts)?;
     if let Some(recheck) = recheck {
         let work = test_again(recheck, parts.state.leaving.clone());
         periodic.push(Periodic::start(
@@ -273,20 +273,24 @@ fn spawn_tasks(
 }
 
 /// Starts the threads that measure the free disk space, and reload certificates and permissions.
-fn start_periodic_work(disk: &RealDisk, parts: &Parts) -> Result<Vec<Periodic>, ServerError> {
+fn start_periodic_work(
+    disk: &RealDisk,
+    reserve_bytes: u64,
+    parts: &Parts,
+) -> Result<Vec<Periodic>, ServerError> {
     let Parts {
         context,
         event_queue,
         store,
         ..
     } = parts;
-    let measure = measure_space(disk.clone(), store.current.clone(), event_queue.clone());
-    let mut threads = vec![Periodic::start(
-        "free space",
-        MEASURE_INTERVAL,
-        event_queue,
-        measure,
-    )?];
+    let measure = measure_space(
+        disk.clone(),
+        reserve_bytes,
+        store.current.clone(),
+        event_queue.clone(),
+    );
+    let mut threads = vec![Periodic::paced("free space", event_queue, measure)?];
     if let Some(tend) = context.ports.tender() {
         threads.push(Periodic::start("tls files", LOOK_INTERVAL, event_queue, tend)?);
     }
@@ -313,21 +317,27 @@ fn test_again(recheck: Recheck<RealDirectory>, leaving: Leaving) -> impl FnMut()
     }
 }
 
-/// Reports the free disk space to the node, and stops it if its directory is no longer in place.
+/// Reports the free disk space to the node, and stops it if its directory is no longer in place. The function returns
+/// the pause until its next call.
 fn measure_space(
     disk: RealDisk,
+    reserve_bytes: u64,
     base: CurrentBase,
     event_queue: EventQueue,
-) -> impl FnMut() + Send + 'static {
+) -> impl FnMut() -> Duration + Send + 'static {
     let mut is_reported = false;
     move || match disk
         .check_place()
         .map(|()| measure(&disk, || base.bytes_for_merges()))
     {
-        Err(error) => event_queue.send(LoopEvent::DirectoryLost(error)),
+        Err(error) => {
+            event_queue.send(LoopEvent::DirectoryLost(error));
+            MEASURE_RETRY
+        }
         Ok(Ok(measurement)) => {
             is_reported = false;
-            event_queue.input(measurement);
+            event_queue.input(Input::FreeSpace(measurement));
+            measurement.lasts(reserve_bytes)
         }
         Ok(Err(error)) => {
             if !std::mem::replace(&mut is_reported, true) {
@@ -336,6 +346,7 @@ fn measure_space(
             event_queue.warn(WarningKind::DiskSpace, format!(
                 "the free disk space could not be measured ({error}), so puts may fill the disk: check the file system"
             ));
+            MEASURE_RETRY
         }
     }
 }

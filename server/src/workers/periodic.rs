@@ -26,6 +26,18 @@ impl Periodic {
         event_queue: &EventQueue,
         mut work: impl FnMut() + Send + 'static,
     ) -> Result<Periodic, ServerError> {
+        Periodic::paced(name, event_queue, move || {
+            work();
+            interval
+        })
+    }
+
+    /// Runs `work` at once, and again after each pause that it returns.
+    pub(crate) fn paced(
+        name: &'static str,
+        event_queue: &EventQueue,
+        mut work: impl FnMut() -> Duration + Send + 'static,
+    ) -> Result<Periodic, ServerError> {
         let (stop, stopped) = mpsc::channel::<()>();
         let (end, ended) = mpsc::channel();
         let guard = PanicGuard::new(name, event_queue.clone());
@@ -34,8 +46,7 @@ impl Periodic {
             // Dropped after the work, whose files are closed by then.
             let _end: Sender<()> = end;
             loop {
-                work();
-                if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
+                if stopped.recv_timeout(work()) != Err(RecvTimeoutError::Timeout) {
                     drop(work);
                     return;
                 }

@@ -347,7 +347,7 @@ impl Flusher {
         // Measured before the next memtable becomes immutable, because a parallel compaction may have used
         // much space since the last measurement.
         if let Ok(measurement) = measure(&self.files.disk, || self.files.base.bytes_for_merges()) {
-            event_queue.input(measurement);
+            event_queue.input(Input::FreeSpace(measurement));
         }
         event_queue.send(LoopEvent::Took(Work::FlushMemtable, began.elapsed()));
         event_queue.input(flushed);
@@ -360,12 +360,12 @@ impl Flusher {
 }
 
 /// Measures the disk. The space for merges is asked afterwards, so that it covers the tables that the free space shows.
-pub(crate) fn measure(disk: &impl Disk, merge_bytes: impl FnOnce() -> u64) -> std::io::Result<Input> {
-    Ok(Input::FreeSpace(Measurement {
+pub(crate) fn measure(disk: &impl Disk, merge_bytes: impl FnOnce() -> u64) -> std::io::Result<Measurement> {
+    Ok(Measurement {
         free_bytes: disk.free_bytes()?,
         volume_bytes: disk.volume_bytes()?,
         merge_bytes: merge_bytes(),
-    }))
+    })
 }
 
 pub(super) fn tell_tombstones(base: &LsmBase, event_queue: &EventQueue) {

@@ -184,7 +184,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Writes a mark, a batch that proves that the last one was synced, unless it is proven already; durable
-    /// on return. Called after 50 ms without appends. Returns whether a mark was written.
+    /// on return. Called after 500 ms without appends. Returns whether a mark was written.
     ///
     /// # Errors
     /// When the disk fails; after that the log refuses all calls.

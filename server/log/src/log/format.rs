@@ -87,8 +87,8 @@
 //! byte is written once.
 //!
 //! # Limits
-//! * The last batch before a crash is only proven by the mark that follows within 50 ms. Damage to it within
-//!   those 50 ms looks like a torn write.
+//! * The last batch before a crash is only proven by the mark that follows within 500 ms. Damage to it within
+//!   those 500 ms looks like a torn write.
 //! * The log does not detect that its oldest segment files were deleted: the first remaining header
 //!   determines the base, and the caller compares it with the applied state (R46).
 //! * The log is neither encrypted nor authenticated: checksums detect accidents, not attacks.

@@ -22,8 +22,9 @@ use super::spare::SparePool;
 use crate::disk::simulated::steps::sleep;
 use crate::disk::{Disk, other_limit};
 
-/// Idle time after which the last batch gets its proof.
-const MARK_AFTER: Duration = Duration::from_millis(50);
+/// Idle time after which the last batch gets its proof. The next batch would prove it too, so a cluster with a few writes
+/// a second needs no marks.
+const MARK_AFTER: Duration = Duration::from_millis(500);
 /// Pause between two pieces of a spare segment while the log does not need it yet.
 const SPARES_REST: Duration = Duration::from_millis(10);
 /// Size at which a batch is closed and synced, so that the first writes do not wait for a long queue.

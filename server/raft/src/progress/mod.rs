@@ -63,6 +63,8 @@ pub(crate) struct Progress {
     state: State,
     /// Latest confirmation round that the peer has answered.
     pub(crate) acknowledged: Option<Round>,
+    /// Whether the peer was part of the quorum that answered the last confirmed round first.
+    pub(crate) is_quick: bool,
     /// Commit index in the last message to the peer. The peer knows that its matching entries up to there are
     /// committed.
     pub(crate) sent_commit: Option<Index>,
@@ -89,6 +91,7 @@ impl Progress {
                 is_first: true,
             }),
             acknowledged: None,
+            is_quick: false,
             sent_commit: None,
             heard: now,
             has_answered: false,
@@ -130,6 +133,11 @@ impl Progress {
         if let Some(matched) = self.matched {
             self.catch_up.reached(matched, last, now, timeout);
         }
+    }
+
+    /// The commit index for a heartbeat, which is limited to the entries that are known to match there (R21).
+    pub(crate) fn commit_to_tell(&self, commit: Index) -> Option<Index> {
+        self.matched.map(|matched| matched.min(commit))
     }
 
     /// Notes that a heartbeat is being sent.

@@ -178,6 +178,9 @@ impl Follower {
                 shared.commit_to(commit);
             }
         }
+        if heartbeat.round == Round::NONE {
+            return;
+        }
         let reply = Message::HeartbeatReply {
             session: heartbeat.session,
             round: heartbeat.round,

@@ -654,10 +654,7 @@ impl Formed {
         };
         consensus
             .min(of_state)
-            .min(
-                self.pause_detector
-                    .next_look(self.core.config.raft.heartbeat_interval),
-            )
+            .min(self.pause_detector.next_look(&self.core.config.raft))
             .min(self.peers.next_deadline(&self.core))
             .min(self.writes.next_deadline(&self.core))
             .min(self.forwards.next_deadline())

@@ -3,12 +3,14 @@
 //!
 //! ```text
 //! replication.rs   appends, acknowledgements, snapshots
-//! reading.rs       heartbeats, and the reads that they confirm
+//! heartbeats.rs    the periodic heartbeat, and notices of the commit index
+//! reading.rs       rounds of heartbeats, and the reads that they confirm
 //! changing.rs      configuration changes
 //! transferring.rs  transfer of leadership
 //! ```
 
 mod changing;
+mod heartbeats;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod reading;
@@ -24,6 +26,8 @@ use crate::progress::Progress;
 use crate::read::ReadRounds;
 use crate::shared::Shared;
 use crate::simulation::{mark, mutant, planted};
+use heartbeats::{Beats, Notices};
+use reading::Asked;
 use transferring::Transfer;
 
 use crate::{
@@ -37,14 +41,16 @@ pub(crate) struct Leader {
     /// read is served (R68).
     pub(crate) noop: Index,
     peers: BTreeMap<NodeId, Progress>,
-    heartbeat_due: Time,
-    /// Time at which a heartbeat sends the commit index to peers that do not know it for all of their
-    /// entries.
-    commit_notice_due: Time,
+    beats: Beats,
+    notices: Notices,
     /// Last entry whose commit is sent without that delay.
     awaited_commit: Option<Index>,
     /// Last confirmation round; never reused.
     round: Round,
+    /// Last round that a quorum has answered.
+    confirmed: Round,
+    /// Time at which the last round goes to all peers, because the quick ones have not answered it.
+    widening_due: Time,
     reads: ReadRounds,
     /// Size of the entries of this term that are not committed, and of those that are not durable here (R78).
     uncommitted_bytes: usize,
@@ -88,10 +94,12 @@ impl Leader {
         let mut leader = Leader {
             noop: noop.index,
             peers: BTreeMap::new(),
-            heartbeat_due: now.after(shared.config.heartbeat_interval),
-            commit_notice_due: Time::NEVER,
+            beats: Beats::starting(now, &shared.config),
+            notices: Notices::starting(now),
             awaited_commit: None,
             round: Round::before_first_of(noop.term),
+            confirmed: Round::NONE,
+            widening_due: Time::NEVER,
             reads: ReadRounds::default(),
             uncommitted_bytes: 0,
             undurable_bytes: 0,
@@ -154,6 +162,7 @@ impl Leader {
         }
         let first = shared.log.last().index.next();
         let entries = entries_of(shared, first, proposals);
+        self.notices.proposed(now, &shared.config);
         self.append(shared, now, entries);
         Ok(EntryId {
             term: shared.term(),
@@ -231,8 +240,9 @@ impl Leader {
 
     /// Latest time at which this leader has something to do.
     pub(crate) fn next_deadline(&self, shared: &Shared) -> Time {
-        self.heartbeat_due
-            .min(self.commit_notice_due)
+        self.beat_due()
+            .min(self.notices.due())
+            .min(self.widening_due)
             .min(self.round_due(shared))
             .min(self.quorum_deadline(shared))
             .min(self.transfer_deadline())
@@ -244,14 +254,14 @@ impl Leader {
             return Next::StepDown(StepDown::LostQuorum);
         }
         self.abort_late_transfer(shared, now);
-        if now >= self.heartbeat_due || crate::simulation::buggify("early heartbeat") {
-            self.heartbeat_due = now.after(shared.config.heartbeat_interval);
+        if now >= self.beat_due() || crate::simulation::buggify("early heartbeat") {
             self.beat(shared, now);
             self.hand_over_if_level(shared);
-        } else if now >= self.commit_notice_due {
-            mark("commit sent by a heartbeat of its own");
-            self.start_round(shared, now);
+        } else if now >= self.widening_due {
+            mark("read asks all voters, because the quick ones are silent");
+            self.start_round(shared, now, Asked::All);
         }
+        self.send_due_notices(shared, now);
         Next::Stay
     }
 

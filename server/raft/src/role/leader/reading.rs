@@ -1,8 +1,9 @@
-//! Heartbeats, and the reads that their answers confirm (thesis 6.4, R68).
+//! Rounds of heartbeats, and the reads that their answers confirm (thesis 6.4, R68).
 
 use std::time::Duration;
 
 use super::Leader;
+use super::heartbeats::send_heartbeat;
 use crate::read::{Reader, early_id, is_confirmed_by};
 use crate::shared::Shared;
 use crate::simulation::{buggify, mark, mutant, planted};
@@ -10,45 +11,49 @@ use crate::{
     Index, Message, NodeId, ReadError, ReadId, ReadOutcome, ReplicationSession, Round, Time, quorum,
 };
 
-impl Leader {
-    /// Sends the periodic heartbeat. It announces the leader and the commit index, and lets stalled peers
-    /// continue (R32, R77).
-    pub(super) fn beat(&mut self, shared: &mut Shared, now: Time) {
-        self.is_leave_asked = false;
-        self.patience = shared.election_timeout(now);
-        let last = shared.log.last().index;
-        for progress in self.peers.values_mut() {
-            progress.beat(now, last);
-        }
-        self.start_round(shared, now);
-    }
+/// The peers that get a round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Asked {
+    All,
+    /// Those that have answered the last confirmed round first.
+    Quick,
+}
 
-    /// Sends a heartbeat of a new round to all peers. If an entry of this term is committed, the gathered
-    /// reads are attached to the round.
-    pub(super) fn start_round(&mut self, shared: &mut Shared, now: Time) {
-        planted!("X23_read_round_reused" if self.can_reuse_round(shared, now) => return self.send_round(shared, now));
+impl Leader {
+    /// Sends a heartbeat of a new round. If an entry of this term is committed, the gathered reads are attached to the
+    /// round.
+    pub(super) fn start_round(&mut self, shared: &mut Shared, now: Time, asked: Asked) {
+        planted!("X23_read_round_reused" if self.can_reuse_round(shared, now) => return self.send_round(shared, now, asked));
         self.round = Round(self.round.0 + 1);
         self.lease.round_sent(self.round, now);
-        self.send_round(shared, now);
+        self.send_round(shared, now, asked);
     }
 
-    fn send_round(&mut self, shared: &mut Shared, now: Time) {
+    fn send_round(&mut self, shared: &mut Shared, now: Time, asked: Asked) {
         if self.may_confirm(shared) {
             self.reads.ride(self.round, shared.commit(), now);
         }
         for (peer, progress) in &mut self.peers {
-            // Limited to the entries that are known to match there (R21).
-            let commit = progress.matched().map(|matched| matched.min(shared.commit()));
-            let heartbeat = Message::Heartbeat {
-                session: progress.session,
-                commit,
-                round: self.round,
-            };
-            progress.sent_commit = progress.sent_commit.max(commit);
-            shared.send(*peer, heartbeat);
+            if asked == Asked::All || progress.is_quick {
+                send_heartbeat(shared, *peer, progress, self.round);
+            }
         }
-        self.commit_notice_due = Time::NEVER;
+        self.widening_due = match asked {
+            Asked::All => Time::NEVER,
+            Asked::Quick => now.after(shared.config.commit_notice_delay),
+        };
         self.confirm_rounds(shared, now);
+    }
+
+    /// A lone read needs only a quorum, so the other peers can sleep. Where rounds overlap, each one serves many reads,
+    /// and asking all is faster. So it is with a distant quorum, whose answers would never arrive before the widening.
+    fn asked_for_reads(&self, shared: &Shared) -> Asked {
+        let is_quick = |node| node == shared.id || self.peers.get(&node).is_some_and(|peer| peer.is_quick);
+        let is_lone = !self.reads.is_under_way() && self.reads.interval().is_none();
+        match is_lone && quorum::has_quorum(shared.configuration(), is_quick) {
+            true => Asked::Quick,
+            false => Asked::All,
+        }
     }
 
     fn may_confirm(&self, shared: &Shared) -> bool {
@@ -59,7 +64,7 @@ impl Leader {
     /// are in progress.
     pub(crate) fn start_due_round(&mut self, shared: &mut Shared, now: Time) {
         if now >= self.round_due(shared) {
-            self.start_round(shared, now);
+            self.start_round(shared, now, self.asked_for_reads(shared));
         }
     }
 
@@ -149,6 +154,16 @@ impl Leader {
         };
         planted!("X24_lease_counted_from_the_ack" => self.lease.postdate(round, now));
         self.lease.confirmed(round);
+        if round > self.confirmed {
+            self.confirmed = round;
+            for (peer, progress) in &mut self.peers {
+                let has_answered = progress.acknowledged >= Some(round);
+                progress.is_quick = has_answered && shared.configuration().is_voter(*peer);
+            }
+        }
+        if round == self.round {
+            self.widening_due = Time::NEVER;
+        }
         while let Some((index, readers)) = self.reads.next_confirmed(round, now) {
             for reader in readers {
                 answer(shared, reader, Some(index));

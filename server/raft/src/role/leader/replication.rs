@@ -28,27 +28,12 @@ impl Leader {
                 State::Snapshot(_) => {}
             }
         }
-        self.arrange_commit_notice(shared, now);
+        self.arrange_notices(shared, now);
     }
 
     /// See [`Raft::expedite_commit_notice`](crate::Raft::expedite_commit_notice).
     pub(crate) fn expedite_commit_notice(&mut self, shared: &Shared) {
         self.awaited_commit = Some(shared.log.last().index);
-    }
-
-    /// Schedules a heartbeat for the commit index. Under load the next entries carry it; after the last ones,
-    /// the periodic heartbeat would be much later.
-    fn arrange_commit_notice(&mut self, shared: &Shared, now: Time) {
-        let is_lagging = |progress: &Progress| {
-            let holds = progress.matched().map(|matched| matched.min(shared.commit()));
-            progress.sent_commit < holds
-        };
-        self.commit_notice_due = match self.peers.values().any(is_lagging) {
-            true => self
-                .commit_notice_due
-                .min(now.after(shared.config.commit_notice_delay)),
-            false => Time::NEVER,
-        };
     }
 
     /// Finds peers that need a snapshot: the base of the log has moved past their next entry, or a refusal

@@ -63,7 +63,21 @@ impl Measurement {
             merge_bytes: 0,
         }
     }
+
+    /// Time until the next measurement: as long as a very fast writer needs to reach the reserve, from 100 ms to 1 s.
+    /// Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lasts(&self, reserve_bytes: u64) -> Duration {
+        let spare_bytes = self
+            .free_bytes
+            .saturating_sub(reserve_bytes.saturating_add(self.merge_bytes));
+        Duration::from_millis((spare_bytes / FASTEST_BYTES_PER_MS).clamp(100, 1_000))
+    }
 }
+
+/// The speed at which other programs are assumed to fill the volume at most, about 4 GiB a second.
+const FASTEST_BYTES_PER_MS: u64 = 4 << 20;
 
 /// Maximum number of bytes on disk for each written byte until the next measurement: in log, history event,
 /// LSM store and before-image.
@@ -367,6 +381,23 @@ mod tests {
 
     pub(super) fn measure(space: &mut Space, free_bytes: u64) {
         space.measured(Time(0), Measurement::of_free(free_bytes));
+    }
+
+    #[test]
+    fn a_measurement_lasts_longer_the_further_the_reserve_is() {
+        const GIB: u64 = 1 << 30;
+        let lasts = |free_bytes, merge_bytes| {
+            let measurement = Measurement {
+                merge_bytes,
+                ..Measurement::of_free(free_bytes)
+            };
+            measurement.lasts(GIB).as_millis()
+        };
+        assert_eq!(
+            [0, GIB, 3 * GIB, 5 * GIB].map(|free| lasts(free, 0)),
+            [100, 100, 512, 1000]
+        );
+        assert_eq!(lasts(5 * GIB, 4 * GIB), 100);
     }
 
     #[test]

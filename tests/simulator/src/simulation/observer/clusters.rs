@@ -268,6 +268,7 @@ impl Observers {
             ..copy.view.clone()
         };
         if copy.is_a_quorum() {
+            self.forkers.push(copy.view.identity);
             let fork = self.forked(&self.views[view]);
             let view = fork.views.len() - 1;
             let number = self.add(fork);

@@ -112,7 +112,10 @@ impl Observer {
             let what = format!("announces the commit index {commit}, which it has not reached");
             self.violate_at("I9", view, what);
         }
-        if let RaftBody::Heartbeat { round, .. } = message.body {
+        if let RaftBody::Heartbeat {
+            round: round @ 1.., ..
+        } = message.body
+        {
             self.check_round(view, message.term, round);
         }
         // A follower trusts the commit index of a heartbeat without comparing any entry (R21).

@@ -146,6 +146,8 @@ pub(crate) struct Observer {
     supersedes: Vec<u64>,
     /// Whether the log is a second history of its cluster, which an older copy has begun.
     is_fork: bool,
+    /// The members whose older copies have begun such a history.
+    forkers: Vec<u64>,
     /// The recoveries and restores that the log has passed through.
     leaps: Vec<recovered::Leap>,
     /// Content of the committed entries.
@@ -222,6 +224,7 @@ impl Observer {
             cluster: None,
             supersedes: Vec::new(),
             is_fork: false,
+            forkers: Vec::new(),
             leaps: Vec::new(),
             decided_entries: Vec::new(),
             decided_terms: Vec::new(),
@@ -368,7 +371,8 @@ impl Observer {
                     self.elected(view, term.0);
                 }
                 // Disks return the data that was written, and correct replicas compute equal states. A node
-                // that reports a difference is therefore wrong.
+                // that reports a difference is therefore wrong, unless the other node has begun a history of its own.
+                Output::LogEvent(LogEvent::StatesDiffer { peer, .. }) if self.forkers.contains(&peer.0) => {}
                 Output::LogEvent(
                     log_event @ (LogEvent::StatesDiffer { .. } | LogEvent::Quarantined { .. }),
                 ) if !self.accused.contains(&view) => {

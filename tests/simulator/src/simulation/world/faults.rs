@@ -385,7 +385,8 @@ impl World {
         machine.crash_at_effect = None;
         machine.disk_after_crash(remains);
         machine.paused_until = machine.paused_until.min(self.now);
-        let Some(process) = machine.process.take() else {
+        self.note_history_lost_to_snapshot(slot);
+        let Some(process) = self.machines[slot].process.take() else {
             return;
         };
         let words = [u64::from(process.life), remains as u64];
@@ -393,13 +394,6 @@ impl World {
             format!("{remains:?} remains")
         });
         self.observer.at(slot).crashed(slot);
-        // A snapshot that does not fit costs the history (R130), and its job reports that only at its end.
-        let is_low = self.machines[slot].disk.room_bytes() < self.scenario.plan.store.reserve_bytes;
-        if is_low && process.workers.jobs_of(Worker::SnapshotIn) > 0 {
-            self.observer
-                .at(slot)
-                .past_given_up(process.history.oldest_kept());
-        }
         process.workers.mark_crash();
         let is_reported = remains == Remains::PageCache && self.scenario.plan.network.resets_told;
         for waiting in process.waiting.into_values() {

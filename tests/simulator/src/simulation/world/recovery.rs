@@ -10,14 +10,14 @@ use std::error::Error;
 use raftkv_core::data_directory::{fence, origin};
 use raftkv_core::disk::SimulatedDisk;
 use raftkv_core::life::Purpose;
-use raftkv_core::membership::Membership;
+use raftkv_core::membership::{Membership, cluster_version_in};
 use raftkv_core::recovery::{
     self, Moment, RecoveryError, StateFiles, Succession, Successor, configuration_at,
 };
 use raftkv_core::store::base::Base;
 use raftkv_core::store::flush_metadata_in;
 use raftkv_core::store::history::History;
-use raftkv_protocol::ClusterId;
+use raftkv_protocol::{ClusterId, ClusterVersion};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryId, Index, Term};
 
@@ -216,7 +216,8 @@ impl World {
             revision: begun.revision.0,
             names_from: begun.names_from,
             history_from,
-            supersedes,
+            // Older data always makes an independent cluster (docs/operations/older-releases.md).
+            supersedes: supersedes && cluster_version_in(&stored.payload) >= ClusterVersion::V6,
             bootstrap: &entry_at(Term(1), Index::FIRST),
             configuration: &entry_at(begun.base.term.next(), begun.base.index.next()),
         };

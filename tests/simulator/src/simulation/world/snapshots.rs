@@ -171,6 +171,21 @@ impl World {
         self.assign_after(id, Worker::SnapshotIn, sync_us / 10, job);
     }
 
+    /// A snapshot that does not fit costs the history (R130), and its job reports that only at its end.
+    pub(super) fn note_history_lost_to_snapshot(&mut self, slot: usize) {
+        let machine = &self.machines[slot];
+        let is_low = machine.disk.room_bytes() < self.scenario.plan.store.reserve_bytes;
+        if let Some(process) = machine
+            .process
+            .as_ref()
+            .filter(|it| is_low && it.workers.jobs_of(Worker::SnapshotIn) > 0)
+        {
+            self.observer
+                .at(slot)
+                .past_given_up(process.history.oldest_kept());
+        }
+    }
+
     fn snapshot_incident(&mut self, id: ProcessId, incident: Incident) {
         match incident {
             Incident::Damage(_, error) => drop(self.survives(id, Err::<(), _>(error))),

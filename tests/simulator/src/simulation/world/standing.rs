@@ -12,7 +12,8 @@ use raftkv_core::membership::Membership;
 use raftkv_core::replica::WarningKind;
 use raftkv_protocol::internal::{Condition, FenceCause, Message, NodeMessage, Occasion};
 use raftkv_protocol::{
-    Address, ClusterVersion, Member, MembershipMessage, MembershipStatus, NodeId, PeerMessage, RaftBody,
+    Address, ClusterVersion, Introduction, Member, MembershipMessage, MembershipStatus, NodeId, PeerMessage,
+    RaftBody,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
@@ -47,7 +48,8 @@ pub(super) struct Heard {
     callers: BTreeMap<Address, (NodeId, Time)>,
     /// Likewise the nodes that wait beside damaged files.
     damaged_callers: BTreeMap<Address, Time>,
-    /// The addresses that can count as silent, because it has got a late request of a former identity there.
+    /// The addresses that can count as silent, because it has got a late request of a former identity there, or of a
+    /// member that had no log then.
     doubtful: BTreeSet<Address>,
     /// The first round of heartbeats in which its leader has shown that it has lost acknowledged entries.
     behind_since: Option<u64>,
@@ -96,7 +98,10 @@ impl World {
             }
             _ => None,
         };
-        let former = asker.filter(|asker| self.machines.iter().all(|one| one.identity != asker.identity));
+        let is_present = |asker: &Introduction, one: &Machine| {
+            one.identity == asker.identity && (asker.formed.is_some() || !self.observer.is_formed(one.slot))
+        };
+        let former = asker.filter(|asker| !self.machines.iter().any(|one| is_present(asker, one)));
         let machine = &mut self.machines[id.slot];
         let (local, provenance) = (machine.clock.local(self.now), machine.provenance);
         let Some(process) = machine.process_of(id.life) else {
@@ -140,7 +145,7 @@ impl World {
                 {
                     let is_from_its_leader = raft.leader().is_some_and(|leader| leader.0 == message.from.0)
                         && (message.to.0, message.term) == (raft.id().0, raft.term().0);
-                    if is_from_its_leader && *commit > Some(raft.last().index.get()) {
+                    if is_from_its_leader && *round > 0 && *commit > Some(raft.last().index.get()) {
                         heard.behind_since.get_or_insert(*round);
                     }
                 }
@@ -311,7 +316,9 @@ impl World {
             .iter()
             .filter(|(address, (_, at))| counts(address, *at));
         let mut former = machine.former_members.iter();
-        let is_still_there = |member: &Member| with_log(member.identity, &member.address).is_some();
+        let is_still_there = |member: &Member| {
+            with_log(member.identity, &member.address).is_some() && !heard.doubtful.contains(&member.address)
+        };
         // A joint configuration also names the members that leave.
         let keeps_its_place = |caller: &Machine| {
             let staying = caller

@@ -1,7 +1,7 @@
 //! Detects replicas that computed a different state from the same log (R47).
 //!
-//! The leader broadcasts its applied index and the chained hash of all effects up to there, once per
-//! interval. A replica with a different hash at that index broadcasts its own, and then every replica does. A
+//! The leader broadcasts its applied index and the chained hash of all effects up to there, together with its
+//! heartbeats. A replica with a different hash at that index broadcasts its own, and then every replica does. A
 //! replica that finds a majority of the voters agreed on another hash stops serving; the others continue.
 //! With two voters it is impossible to know which one is wrong: both report the difference and continue. The
 //! finding is stored durably (`types/quarantine.rs`).
@@ -28,7 +28,7 @@ use crate::replica::{Finding, Hashes, LogEvent, Output, Quarantine};
 
 /// Number of entries whose hashes are kept for comparison; 512 KiB.
 const KEPT_HASHES: usize = 1 << 16;
-/// Interval between two broadcasts of the leader's hash, while it changes.
+/// Shortest interval between two broadcasts of the leader's hash, while it changes.
 const TELL_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of indices at which different hashes are investigated at the same time.
 const MOST_DISPUTES: usize = 16;
@@ -171,15 +171,6 @@ impl Divergence {
         odd.map(|(node, (at, keys))| (*node, *at, keys.as_deref()))
     }
 
-    /// Time of the leader's next broadcast.
-    fn next_telling(&self) -> Time {
-        if self.last.is_some() && self.last > self.reported {
-            self.tell_at
-        } else {
-            Time::NEVER
-        }
-    }
-
     fn note_dispute(&mut self, from: raft::NodeId, theirs: StateHash) {
         let dispute = self.disputes.entry((theirs.at, theirs.of)).or_default();
         dispute.insert(from, theirs.hash);
@@ -190,25 +181,27 @@ impl Divergence {
 }
 
 impl Integrity {
-    /// Broadcasts the leader's hash, and compares received hashes that this replica has reached by now.
+    /// Compares received hashes that this replica has reached by now.
     pub(in crate::replica) fn poll(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         self.compare_what_was_ahead(core, out);
-        if core.raft.role() != RoleName::Leader {
-            return;
-        }
         if core.quarantine.is_some() {
             // Proposals of a diverged leader are correct, but its answers are not: transfer leadership as
             // soon as possible.
-            self.divergence.tell_at = now.after(TELL_INTERVAL);
             transfer_to_any(&mut core.raft, now, |_| true);
-            return;
         }
-        if now < self.divergence.next_telling() {
-            return;
-        }
-        self.divergence.reported = self.divergence.last;
-        self.divergence.tell_at = now.after(TELL_INTERVAL);
-        if let Some(index) = self.divergence.last {
+    }
+
+    /// Broadcasts the leader's hash if it has changed. Called with a round of heartbeats, so that neither the hash nor
+    /// the answers wake a node of their own.
+    pub(in crate::replica) fn tell_state(&mut self, core: &Core, now: Time, out: &mut Outbox) {
+        let divergence = &mut self.divergence;
+        let is_due = now >= divergence.tell_at && core.quarantine.is_none() && core.mode().applies;
+        if let Some(index) = divergence
+            .last
+            .filter(|last| is_due && Some(*last) > divergence.reported)
+        {
+            divergence.reported = Some(index);
+            divergence.tell_at = now.after(TELL_INTERVAL);
             self.tell_state_at(core, Compared::Effects, index, out);
         }
     }
@@ -219,14 +212,6 @@ impl Integrity {
         self.divergence.scrubbed(piece);
         if core.raft.role() == RoleName::Leader {
             self.tell_state_at(core, Compared::Records, at, out);
-        }
-    }
-
-    pub(super) fn next_comparison(&self, core: &Core) -> Time {
-        match core.raft.role() {
-            RoleName::Leader if core.quarantine.is_some() => self.divergence.tell_at,
-            RoleName::Leader => self.divergence.next_telling(),
-            RoleName::Follower | RoleName::PreCandidate | RoleName::Candidate => Time::NEVER,
         }
     }
 

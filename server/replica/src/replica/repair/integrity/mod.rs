@@ -93,7 +93,7 @@ impl Integrity {
     }
 
     pub(crate) fn next_deadline(&self, core: &Core) -> Time {
-        self.next_comparison(core).min(self.next_scrub(core))
+        self.next_scrub(core)
     }
 
     /// Forgets the replaced state.

@@ -84,7 +84,8 @@ impl Conduct {
     ) -> Verdict {
         // A node does not count the time in which it has not run.
         let since = now.since(std::mem::replace(&mut self.polled_at, now));
-        let awake = Some(since).filter(|since| *since <= 2 * node.settings().raft.heartbeat_interval);
+        let raft = &node.settings().raft;
+        let awake = Some(since).filter(|since| *since <= raft.rest_interval() + raft.heartbeat_interval);
         let without_room = self.space.last_without_room(node, now);
         self.leading.follow_quorum(node, now);
         node.poll(now, outputs);
