@@ -5,7 +5,6 @@ use raftkv_raft::simulation::mark;
 use super::clients::Reply;
 use super::machine::{ArmedCrash, Process, Waiting};
 use super::promises::Risk;
-use super::workers::Worker;
 use super::{Happening, Machine, Micros, World};
 use crate::simulation::random::exponential;
 use crate::simulation::schedule::{Action, DiskCall, LeaderFault, NodeSet, Remains};

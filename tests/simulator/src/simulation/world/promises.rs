@@ -8,7 +8,7 @@
 //! | the state of a node is damaged | another member has an intact one | repair.md |
 //! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
 //! | a node moves | it knows where all members are, and no other node moves | members.md |
-//! | two nodes exchange their addresses | each of them may move, and each is in a quorum without the other | members.md |
+//! | two nodes exchange their addresses | each may move, and is in a quorum without the other; no state is damaged | members.md |
 //! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
 //! | a copy or a former machine runs | it is the only copy in use, and the others have stored the last change | members.md |
 //! | a directory is recovered | it is intact | disasters.md |
@@ -78,6 +78,7 @@ impl World {
                         && self.is_good_member(other.slot)
                 };
                 !self.machines[slot].is_left_out
+                    && self.machines.iter().filter(|machine| machine.is_moving).count() < 2
                     && self.machines.iter().any(is_source)
                     && self.may_risk(Risk::UnreadableState)
             }
@@ -95,7 +96,8 @@ impl World {
                     && self.knows_where_all_are(slot)
             }
             Risk::Swap(one, other) => {
-                self.keeps_quorum(&[one], None)
+                !self.machines.iter().any(Machine::is_damaged)
+                    && self.keeps_quorum(&[one], None)
                     && self.keeps_quorum(&[other], None)
                     && self.may_risk(Risk::Move(one))
                     && self.may_risk(Risk::Move(other))

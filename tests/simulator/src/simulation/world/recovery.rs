@@ -216,8 +216,8 @@ impl World {
             revision: begun.revision.0,
             names_from: begun.names_from,
             history_from,
-            // Older data always makes an independent cluster (docs/operations/older-releases.md).
-            supersedes: supersedes && cluster_version_in(&stored.payload) >= ClusterVersion::V6,
+            // Data of cluster version 1 always makes an independent cluster (docs/operations/older-releases.md).
+            supersedes: supersedes && cluster_version_in(&stored.payload) > ClusterVersion::V1,
             bootstrap: &entry_at(Term(1), Index::FIRST),
             configuration: &entry_at(begun.base.term.next(), begun.base.index.next()),
         };
