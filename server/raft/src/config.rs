@@ -21,8 +21,8 @@ pub struct Config {
     /// Lower limit for the election time-out of every voter. Leases are computed from it, so that they are
     /// safe even if the time-outs are not equal.
     pub least_election_timeout: Duration,
-    /// Time for which a new commit index waits for further entries to carry it, if entries arrive at shorter intervals.
-    /// A read waits as long for the quickest voters, before the leader asks the others.
+    /// Time for which a new commit index waits for further entries to carry it, if entries arrive less than twice
+    /// this time apart. A read waits as long for the quickest voters, before the leader asks the others.
     pub commit_notice_delay: Duration,
     /// Upper limit of the random delay before a follower requests pre-votes because the connection to the
     /// leader's process was reset. It is long enough that two followers rarely collide, and short compared to

@@ -230,11 +230,12 @@ impl NodeLoop {
         self.report_repairs(now);
         self.look_whether_ready(now);
         self.answer_refusals(now);
+        // Before the messages, because no caller should wait for a notice of the commit that answers it.
+        self.answers.flush();
         self.peers.flush();
         self.bulk.flush();
         self.prepare_forwards(now);
         self.forwards.flush();
-        self.answers.flush();
         Ok(())
     }
 

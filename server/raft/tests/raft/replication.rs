@@ -6,7 +6,7 @@ use crate::harness::lone::{
 use crate::harness::{Durable, command, entry, id, index, voters};
 use raftkv_raft::{
     Config, Configuration, EntryId, EntryKind, Message, NodeId, ProposeError, ReplicationSession, RoleName,
-    Term,
+    Round, Term,
 };
 
 fn refused(at: u64, hint: EntryId) -> Message {
@@ -363,10 +363,22 @@ fn r32_a_commit_without_new_entries_is_sent_soon_and_once() {
     assert_eq!(leader.commit(), index(3));
     let sent = messages(leader.wait(2));
     assert!(
-        matches!(sent[..], [Message::Heartbeat { commit: Some(at), .. }, Message::Heartbeat { commit: None, .. }] if at == index(3)),
+        matches!(sent[..], [Message::Heartbeat { commit: Some(at), round: Round(0), .. }] if at == index(3)),
         "{sent:?}"
     );
     assert_eq!(messages(leader.wait(10)), []);
+}
+
+#[test]
+fn r32_a_notice_of_the_commit_gets_no_answer() {
+    let mut node = follower(&[1, 1]);
+    let notice = Message::Heartbeat {
+        session: session(),
+        commit: Some(index(3)),
+        round: Round(0),
+    };
+    assert_eq!(messages(node.hear(2, 1, notice)), []);
+    assert_eq!(node.commit(), index(3));
 }
 
 #[test]

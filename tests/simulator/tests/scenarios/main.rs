@@ -11,6 +11,7 @@ mod cluster_version;
 mod consistency;
 mod disk_states;
 mod divergence;
+mod everyday;
 mod fencing;
 mod flushes;
 mod forced;

@@ -678,10 +678,10 @@ fn r58_a_leaving_voter_votes_until_the_end_of_the_joint_configuration_is_committ
     assert!(!has_one_voter(&cluster, leader), "the entry has survived");
 
     cluster.run_until("the removal completes", |cluster| voters(cluster).len() == 1);
-    write(&mut cluster, learner, "after");
     cluster.run_until("the node is notified", |cluster| {
         cluster.node(leaving).is_removed()
     });
+    write(&mut cluster, learner, "after");
 }
 
 #[test]

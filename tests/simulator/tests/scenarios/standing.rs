@@ -260,6 +260,8 @@ fn with_older_majority(restarts: usize, start: fn(&mut Cluster, &[usize])) -> Cl
         }
         kill_all(&mut cluster);
     }
+    // A heartbeat that is still under way would show a copy what it has lost.
+    cluster.run_for(WHILE);
     (1..3).for_each(|machine| cluster.copy_directory(machine + 2, machine));
     start(&mut cluster, &[1, 2]);
     wait_for(&mut cluster, [1, 2]);
@@ -320,6 +322,7 @@ fn r109_a_node_that_an_older_copy_elects_uses_no_term_of_the_lost_writes() {
         (0..5).for_each(|number| write(&mut cluster, 0, &format!("lost{number}")));
         cluster.run_for(Duration::from_secs(2));
         (0..2).for_each(|machine| cluster.kill(machine));
+        cluster.run_for(WHILE);
         cluster.copy_directory(3, 1);
         cluster.rejoin(2);
         start_with_clocks(&mut cluster, &[1]);

@@ -35,8 +35,8 @@ impl Beats {
 
 /// Decides when a commit index is sent without entries.
 ///
-/// While proposals follow each other within the delay, the next append will probably carry the index, so the notice waits
-/// that long. Otherwise waiting would only cost a timer and delay the followers' watches, so it leaves at once.
+/// While proposals are less than two delays apart, the next append will probably carry the index, so the notice waits for
+/// one delay. Otherwise waiting would only cost a timer and delay the followers' watches, so it leaves at once.
 #[derive(Debug)]
 pub(super) struct Notices {
     proposed_at: Time,
@@ -54,7 +54,7 @@ impl Notices {
     }
 
     pub(super) fn proposed(&mut self, now: Time, config: &Config) {
-        self.is_busy = now.since(self.proposed_at) < config.commit_notice_delay;
+        self.is_busy = now.since(self.proposed_at) / 2 < config.commit_notice_delay;
         self.proposed_at = now;
     }
 
