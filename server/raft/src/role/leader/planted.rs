@@ -6,7 +6,7 @@ use crate::{EntryId, Index, NodeId, Proposal, Raft, Round, Time};
 
 impl Leader {
     /// Returns whether reads wait for a round, and this term has sent one before.
-    pub(super) fn can_reuse_round(&self, shared: &Shared, now: Time) -> bool {
+    pub(super) fn can_reuse(&self, shared: &Shared, now: Time) -> bool {
         now >= self.reads.round_due() && self.round > Round::before_first_of(shared.term())
     }
 

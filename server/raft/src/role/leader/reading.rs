@@ -23,7 +23,7 @@ impl Leader {
     /// Sends a heartbeat of a new round. If an entry of this term is committed, the gathered reads are attached to the
     /// round.
     pub(super) fn start_round(&mut self, shared: &mut Shared, now: Time, asked: Asked) {
-        planted!("X23_read_round_reused" if self.can_reuse_round(shared, now) => return self.send_round(shared, now, asked));
+        planted!("X23_read_round_reused" if self.can_reuse(shared, now) => return self.send_round(shared, now, asked));
         self.round = Round(self.round.0 + 1);
         self.lease.round_sent(self.round, now);
         self.send_round(shared, now, asked);

@@ -41,6 +41,8 @@ pub(super) struct Copies {
     pub(super) first_us: Micros,
     sent: usize,
     pub(super) failed: usize,
+    /// The failed ones that were refused for the cluster version.
+    too_new: usize,
 }
 
 impl Observer {
@@ -58,6 +60,7 @@ impl Observer {
             first_us: now,
             sent: 0,
             failed: 0,
+            too_new: 0,
         });
         copies.sent += 1;
     }
@@ -71,12 +74,26 @@ impl Observer {
         self.check_copies(id);
     }
 
+    /// Records that a copy was refused for the cluster version. A follower that has not heard of the raise gives that cause
+    /// for any bad request (docs/operations/upgrades.md), so the copy may be committed, but only as a failure.
+    pub(crate) fn proposal_too_new(&mut self, id: ProposalId) {
+        self.copies.entry(id).and_modify(|copies| copies.too_new += 1);
+        self.proposal_failed(id);
+    }
+
     fn check_copies(&mut self, id: ProposalId) {
-        let Some(Copies { sent, failed, .. }) = self.copies.get(&id).copied() else {
+        let Some(Copies {
+            sent,
+            failed,
+            too_new,
+            ..
+        }) = self.copies.get(&id).copied()
+        else {
             return;
         };
         let done = self.model.done(id);
-        if done.len() > sent - failed {
+        let without_effect = done.iter().filter(|done| done.outcome.is_err()).count();
+        if done.len() > sent - failed + too_new.min(without_effect) {
             let what = format!(
                 "of {sent} copies of a proposal {failed} were reported as failed, and it is committed {} times: {done:?}",
                 done.len()

@@ -48,7 +48,7 @@ pub(super) struct Heard {
     callers: BTreeMap<Address, (NodeId, Time)>,
     /// Likewise the nodes that wait beside damaged files.
     damaged_callers: BTreeMap<Address, Time>,
-    /// The addresses that can count as silent, because it has got a late request of a former identity there, or of a
+    /// The addresses that can count as silent, because it has got a late message of a former identity there, or of a
     /// member that had no log then.
     doubtful: BTreeSet<Address>,
     /// The first round of heartbeats in which its leader has shown that it has lost acknowledged entries.
@@ -101,14 +101,22 @@ impl World {
         let is_present = |asker: &Introduction, one: &Machine| {
             one.identity == asker.identity && (asker.formed.is_some() || !self.observer.is_formed(one.slot))
         };
-        let former = asker.filter(|asker| !self.machines.iter().any(|one| is_present(asker, one)));
+        let mut former = asker
+            .filter(|asker| !self.machines.iter().any(|one| is_present(asker, one)))
+            .map(|asker| &asker.address);
+        if let Message::Node(NodeMessage::Statement(statement)) = message
+            && let Occasion::Announces(caller) = &statement.occasion
+            && self.machines.iter().all(|one| one.identity != caller.identity)
+        {
+            former = Some(&caller.address);
+        }
         let machine = &mut self.machines[id.slot];
         let (local, provenance) = (machine.clock.local(self.now), machine.provenance);
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
         let (node, heard) = (&process.node, &mut process.heard);
-        heard.doubtful.extend(former.map(|asker| asker.address.clone()));
+        heard.doubtful.extend(former.cloned());
         if let Message::Node(NodeMessage::Statement(statement)) = message
             && statement.account.condition == Condition::Damaged
             && let Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) =

@@ -190,11 +190,10 @@ impl Task for Replayer {
         match &response.outcome {
             Err(failure) if failure.code == ErrorCode::OutcomeUnknown => return,
             // A lost report of a founder leaves a new cluster at version 1.
-            Err(failure)
-                if !is_outcome(failure.code) || failure.message.ends_with("cluster-version raise") =>
-            {
-                return observer.proposal_failed(sent.proposal);
+            Err(failure) if failure.message.ends_with("cluster-version raise") => {
+                return observer.proposal_too_new(sent.proposal);
             }
+            Err(failure) if !is_outcome(failure.code) => return observer.proposal_failed(sent.proposal),
             Ok(_) | Err(_) => observer.proposal_answered(by, sent.proposal, sent.floor, response),
         }
         if sent.is_old {

@@ -329,7 +329,7 @@ impl World {
         let needs_raise =
             matches!(&response.outcome, Err(failure) if failure.message.ends_with("cluster-version raise"));
         match (&sent.request, sent.proposal()) {
-            (_, Some(proposal)) if needs_raise => self.observer.proposal_failed(proposal),
+            (_, Some(proposal)) if needs_raise => self.observer.proposal_too_new(proposal),
             (Request::Write(command), Some(proposal))
                 if matches!(sent.call, Call::Renew | Call::RenewLast) && command.once().is_none() =>
             {
