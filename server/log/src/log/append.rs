@@ -47,6 +47,8 @@ pub struct Log<D: Disk> {
     pub(super) proven: u64,
     /// Number of the last batch that is not a mark.
     pub(super) last_content: u64,
+    /// Number of the last batch that has changed more than the commit index.
+    pub(super) last_promise: u64,
     pub(super) chain: u32,
     pub(super) index: SharedIndex,
     pub(super) buffer: BatchBuffer,
@@ -120,6 +122,7 @@ impl<D: Disk> Log<D> {
             synced: 0,
             proven: 0,
             last_content: 0,
+            last_promise: 0,
             chain: 0,
             index: SharedIndex::new(EntryIndex::default()),
             buffer: BatchBuffer::default(),
@@ -186,12 +189,14 @@ impl<D: Disk> Log<D> {
     /// Writes a mark, a batch that proves that the last one was synced, unless it is proven already; durable
     /// on return. Called after 500 ms without appends. Returns whether a mark was written.
     ///
+    /// A batch with nothing but a commit index needs none: no acknowledgement depends on it, and the leader repeats the index.
+    ///
     /// # Errors
     /// When the disk fails; after that the log refuses all calls.
     pub fn mark(&mut self) -> Result<Marked, LogError> {
         self.unless_stopped(|log| {
-            if log.last_content <= log.proven {
-                return Ok(Marked::NotNeeded);
+            if log.last_promise <= log.proven {
+                return log.sync_active().map(|()| Marked::NotNeeded);
             }
             log.write_mark(None)?;
             mark("log: mark written");
@@ -293,6 +298,15 @@ impl<D: Disk> Log<D> {
         let content = self.buffer.fill(self.active.end, writes, &mut self.outline);
         let hard_state = writes.last().map_or(self.hard_state, |write| write.hard_state);
         planted!("X13_hard_state_after_its_entries" => let hard_state = self.hard_state);
+        let ballot = |state: HardState| (state.term, state.vote);
+        let promises = |write: &Write| {
+            !write.entries.is_empty()
+                || write.truncate_from.is_some()
+                || ballot(write.hard_state) != ballot(self.hard_state)
+        };
+        if writes.iter().any(promises) {
+            self.last_promise = self.next_batch;
+        }
         self.take_hard_state(writes);
         let header = BatchHeader {
             segment: self.active.number,

@@ -88,7 +88,7 @@
 //!
 //! # Limits
 //! * The last batch before a crash is only proven by the mark that follows within 500 ms. Damage to it within
-//!   those 500 ms looks like a torn write.
+//!   those 500 ms looks like a torn write. A batch with only a commit index gets no mark.
 //! * The log does not detect that its oldest segment files were deleted: the first remaining header
 //!   determines the base, and the caller compares it with the applied state (R46).
 //! * The log is neither encrypted nor authenticated: checksums detect accidents, not attacks.

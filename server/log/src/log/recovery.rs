@@ -191,6 +191,7 @@ impl<D: Disk> Log<D> {
             synced: last_batch,
             proven: last_batch,
             last_content: last_batch,
+            last_promise: last_batch,
             chain: lead.chain(),
             index: SharedIndex::new(replay.index),
             buffer: BatchBuffer::default(),

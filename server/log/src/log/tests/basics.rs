@@ -97,6 +97,30 @@ fn a_mark_is_written_once_and_only_when_needed() {
 }
 
 #[test]
+fn a_commit_index_needs_no_mark_but_a_term_does() {
+    let disk = SimulatedDisk::new(1);
+    let mut model = Model::new();
+    let mut log = create(&disk);
+    let mut marked = |write| {
+        log.append(&[write]).unwrap();
+        log.sync().unwrap();
+        log.mark().unwrap()
+    };
+    assert_eq!(marked(model.commands(1, 1)), Marked::Written);
+    let term = model.last().term.0;
+    assert_eq!(
+        marked(model.write(hard_state(term, 2), None, Vec::new())),
+        Marked::NotNeeded
+    );
+    assert_eq!(
+        marked(model.write(hard_state(term + 1, 2), None, Vec::new())),
+        Marked::Written
+    );
+    disk.power_lost();
+    expect(&open(&disk), &model);
+}
+
+#[test]
 fn a_log_goes_on_after_each_recovery() {
     let disk = SimulatedDisk::new(1);
     let mut model = Model::new();
