@@ -67,6 +67,18 @@ fn a_put_takes_three_messages_for_each_follower_and_all_nodes_apply_it_at_once()
 }
 
 #[test]
+fn a_follower_with_a_slow_disk_applies_a_put_without_waiting_for_a_heartbeat() {
+    let (mut cluster, leader) = idle_cluster();
+    let slow = cluster.follower();
+    cluster.stall_disk(slow);
+    pass_a_heartbeat(&mut cluster, leader);
+    assert!(cluster.call(leader, put("k", "v")).outcome.is_ok());
+    cluster.run_for(Duration::from_millis(2) + ROUND_TRIP);
+    let revision = |machine| cluster.node(machine).status(cluster.now).revision;
+    assert_eq!(revision(slow), revision(leader));
+}
+
+#[test]
 fn a_lone_read_asks_one_follower_and_soon_the_other_if_that_one_is_silent() {
     let (mut cluster, leader) = idle_cluster();
     pass_a_heartbeat(&mut cluster, leader);

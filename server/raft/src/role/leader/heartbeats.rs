@@ -3,7 +3,8 @@
 
 use super::Leader;
 use super::reading::Asked;
-use crate::progress::Progress;
+use super::replication::send_commit;
+use crate::progress::{Progress, State};
 use crate::shared::Shared;
 use crate::simulation::mark;
 use crate::{Config, Index, Message, NodeId, Round, Time};
@@ -86,22 +87,34 @@ impl Leader {
         self.beats = Beats::after(now, &shared.config, self.round);
     }
 
-    /// Sends or schedules a notice for each peer that does not know the commit index for all of its entries.
+    /// Sends or schedules a notice for each peer that does not know the commit index for all that it was sent.
     pub(super) fn arrange_notices(&mut self, shared: &mut Shared, now: Time) {
-        let is_needed = self.peers.values().any(|peer| lacks(peer, shared.commit()));
-        self.notices.due = match (is_needed, self.notices.is_busy) {
-            (false, _) => Time::NEVER,
-            (true, false) => now,
-            (true, true) => self.notices.due.min(now.after(shared.config.commit_notice_delay)),
+        if !self.notices.is_busy {
+            self.tell_acknowledged_commits(shared);
+        }
+        let is_needed = |peer| lacks(peer, shared.commit()) || lacks_unacknowledged(peer, shared.commit());
+        self.notices.due = match self.peers.values().any(is_needed) {
+            true => self.notices.due.min(now.after(shared.config.commit_notice_delay)),
+            false => Time::NEVER,
         };
-        self.send_due_notices(shared, now);
     }
 
+    /// A peer whose acknowledgement is still missing may have a slow disk. Its watches need not wait for that disk, so
+    /// it gets the index in an empty append.
     pub(super) fn send_due_notices(&mut self, shared: &mut Shared, now: Time) {
         if now < self.notices.due {
             return;
         }
         self.notices.due = Time::NEVER;
+        for (peer, progress) in &mut self.peers {
+            if lacks_unacknowledged(progress, shared.commit()) {
+                send_commit(shared, *peer, progress);
+            }
+        }
+        self.tell_acknowledged_commits(shared);
+    }
+
+    fn tell_acknowledged_commits(&mut self, shared: &mut Shared) {
         for (peer, progress) in &mut self.peers {
             if lacks(progress, shared.commit()) {
                 mark("commit sent by a heartbeat of its own");
@@ -111,8 +124,15 @@ impl Leader {
     }
 }
 
+/// Returns whether the peer has acknowledged a committed entry, and does not know that it is committed.
 fn lacks(peer: &Progress, commit: Index) -> bool {
     peer.sent_commit < peer.commit_to_tell(commit)
+}
+
+/// Likewise for an entry that it was sent, and has not acknowledged yet.
+fn lacks_unacknowledged(peer: &Progress, commit: Index) -> bool {
+    let sent = peer.next().previous().map(|sent| sent.min(commit));
+    matches!(peer.state(), State::Replicate(_)) && peer.sent_commit.max(peer.matched()) < sent
 }
 
 pub(super) fn send_heartbeat(shared: &mut Shared, peer: NodeId, progress: &mut Progress, round: Round) {

@@ -242,7 +242,7 @@ fn fill_window(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
 
 /// Sends an empty append if the peer was sent entries that have been committed since. Unlike a heartbeat (R21), it
 /// need not wait for the peer's acknowledgement: the peer verifies its log by `prev`.
-fn send_commit(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
+pub(super) fn send_commit(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
     let sent = progress.next().previous().expect("next is past the first index");
     if progress.sent_commit < Some(sent.min(shared.commit())) {
         let prev = shared.log.id_at(sent).expect("what was sent is in the log");
