@@ -489,7 +489,9 @@ impl World {
                 Some(("I42", "is a lone founder, and serves beside"))
             }
             _ if member.lists(other) && !warns(other) => Some(("I42", "does not warn of the cluster of")),
-            _ if other.lists(member) && !warns(member) => Some(("I42", "causes no warning at")),
+            _ if other.lists(member) && other.lists(other) && !warns(member) => {
+                Some(("I42", "causes no warning at"))
+            }
             _ => None,
         }
     }

@@ -64,7 +64,7 @@ impl Conduct {
         self.votes.note(node, now, &input);
         self.leading.note(&input);
         self.requests.note(now, &input, committed);
-        self.retention.note(&input);
+        self.retention.note(node, now, &input, &self.space);
         let offered = self.space.note(node, now, &input);
         let may_overwrite = members::may_overwrite(node, now, &input);
         node.handle(now, input);

@@ -54,6 +54,8 @@ pub(super) struct Retention {
     drops_empty_history: Option<StoreNumber>,
     /// Whether a client has asked this node for a trim.
     is_trim_asked: bool,
+    /// Whether a flush has ended since the last poll while a majority was low. The node decides on a trim at that moment.
+    has_flushed_without_room: bool,
     largest_payload_bytes: u64,
     frozen: Option<Frozen>,
     needless_flushes: u32,
@@ -73,17 +75,19 @@ impl Retention {
             empty_memtables: None,
             drops_empty_history: None,
             is_trim_asked: false,
+            has_flushed_without_room: false,
             largest_payload_bytes: 0,
             frozen: None,
             needless_flushes: 0,
         }
     }
 
-    pub(super) fn note(&mut self, input: &Input) {
+    pub(super) fn note(&mut self, node: &Replica, now: Time, input: &Input, space: &Space) {
         match input {
             Input::FreeSpace(measurement) => self.volume_bytes = measurement.volume_bytes,
             Input::MemtableFlushed { store, history, .. } => {
                 self.history = (history.events, history.bytes);
+                self.has_flushed_without_room |= space.may_lack_room(node, now).0;
                 let empty = history
                     .memtables
                     .iter()
@@ -144,6 +148,7 @@ impl Retention {
                 _ => {}
             }
         }
+        self.has_flushed_without_room = false;
         Ok(())
     }
 
@@ -161,6 +166,7 @@ impl Retention {
             || events > limits.max_events
             || bytes > limits.max_bytes.min(self.volume_bytes / 4)
             || is_majority_low
+            || self.has_flushed_without_room
             || is_any_low && now.since(self.started_at) >= SILENCE_TOLERATED
     }
 
