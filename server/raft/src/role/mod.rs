@@ -24,6 +24,10 @@ use std::collections::BTreeMap;
 use crate::{Campaign, Configuration, NodeId, StepDown, Verdict, quorum};
 
 #[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "a node has one role, so a box saves nothing"
+)]
 pub(crate) enum Role {
     Follower(Follower),
     PreCandidate(PreCandidate),
