@@ -8,7 +8,7 @@ use raftkv_harness::{Cluster, Deadline, PATIENCE, wait_for};
 
 use crate::start_nodes;
 
-/// Limits for all three nodes together. Version 0.7 needed about 240 and 45.
+/// Limits for all three nodes together. They need about 90 and 23.
 const WAKE_UPS_IN_AN_IDLE_SECOND: f64 = 110.0;
 const WAKE_UPS_FOR_A_PUT: f64 = 30.0;
 
@@ -32,19 +32,18 @@ fn number_in(file: &Path, label: &str) -> u64 {
 /// Returns the wake-ups and the blocks of the logs during `act`, and its seconds. A thread that another process has
 /// displaced does not count as woken, so the load of the machine matters little.
 fn cost(cluster: &Cluster, act: impl FnOnce()) -> (f64, u64, f64) {
-    let wake_ups = || -> u64 {
-        let each =
-            threads(cluster).map(|thread| number_in(&thread.join("status"), "voluntary_ctxt_switches:"));
-        each.sum()
+    let sum = |name: Option<&str>, file: &str, label: &str| -> u64 {
+        let is_chosen = |thread: &PathBuf| {
+            let its = std::fs::read_to_string(thread.join("comm")).unwrap_or_default();
+            name.is_none_or(|name| its.trim_end() == name)
+        };
+        let chosen = threads(cluster).filter(is_chosen);
+        chosen.map(|thread| number_in(&thread.join(file), label)).sum()
     };
-    let blocks = || {
-        let is_log =
-            |thread: &PathBuf| std::fs::read_to_string(thread.join("comm")).is_ok_and(|name| name == "log\n");
-        let each = threads(cluster)
-            .filter(is_log)
-            .map(|thread| number_in(&thread.join("io"), "wchar:"));
-        each.sum::<u64>() / BLOCK_BYTES
-    };
+    let of = |name| sum(name, "status", "voluntary_ctxt_switches:");
+    // A measurement of the free space wakes two threads, and their number depends on the disk of this machine.
+    let wake_ups = || of(None).saturating_sub(2 * of(Some("free space")));
+    let blocks = || sum(Some("log"), "io", "wchar:") / BLOCK_BYTES;
     let (began, before) = (Instant::now(), (wake_ups(), blocks()));
     act();
     let woken = wake_ups().saturating_sub(before.0);
