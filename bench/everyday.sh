@@ -53,19 +53,19 @@ apply() {
 }
 
 measure() {
-    local before after result name unit=call
+    local before after result name
     read -ra before <<<"$(usage)"
     result=$(apply "$1" "$seconds")
     read -ra after <<<"$(usage)"
     case $1 in
-    idle) name='an idle second' unit=second ;;
+    idle) name='an idle second' ;;
     *:0) name="a ${1%:*} of one client" ;;
     *) name="a ${1%:*} at ${1#*:} per second" ;;
     esac
     record "$name: CPU, µs" "$store" $((after[0] - before[0])) "${result% *}"
     record "$name: wake-ups" "$store" $((after[1] - before[1])) "${result% *}"
     [[ $1 != put:* ]] || record "$name: written, KB" "$store" $((after[2] - before[2])) "${result% *}000"
-    [ "$unit" = second ] || record "$name: median time, µs" "$store" "${result#* }" 1
+    [ "$1" = idle ] || record "$name: median time, µs" "$store" "${result#* }" 1
 }
 
 one_round() {
