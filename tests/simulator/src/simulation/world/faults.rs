@@ -384,7 +384,6 @@ impl World {
         machine.crash_at_effect = None;
         machine.disk_after_crash(remains);
         machine.paused_until = machine.paused_until.min(self.now);
-        self.note_history_lost_to_snapshot(slot);
         let Some(process) = self.machines[slot].process.take() else {
             return;
         };

@@ -72,7 +72,6 @@ impl World {
 
     /// Reads at some retained revisions and below the oldest one. Returns whether the process survived.
     fn read_past(&mut self, id: ProcessId, state: &State<TwinView>) -> bool {
-        self.note_history_lost_to_snapshot(id.slot);
         let machine = &mut self.machines[id.slot];
         let mut rng = machine.store_rng.fork();
         let Some(process) = machine.process_of(id.life) else {

@@ -122,6 +122,7 @@ impl World {
                     last,
                     bytes,
                 };
+                let history = files.history.clone();
                 let intact = (!process.node.is_state_damaged()).then_some(files);
                 let reserve_bytes = process.node.settings().retention.reserve_bytes;
                 let job = job_on(incoming, id, sync_us / 4, move |incoming, incidents| {
@@ -129,7 +130,7 @@ impl World {
                         .take(&part, intact.as_ref(), reserve_bytes, incidents)
                         .map(Some)
                 });
-                (Worker::SnapshotIn, part_us, job)
+                (Worker::SnapshotIn, part_us, job.may_give_up(history))
             }
             Output::AbandonSnapshot => {
                 received.clear();
@@ -169,21 +170,6 @@ impl World {
             input.into_iter().for_each(|input| world.handle(id, input));
         });
         self.assign_after(id, Worker::SnapshotIn, sync_us / 10, job);
-    }
-
-    /// A snapshot that does not fit costs the history (R130), and its job reports that only at its end.
-    pub(super) fn note_history_lost_to_snapshot(&mut self, slot: usize) {
-        let machine = &self.machines[slot];
-        let is_low = machine.disk.room_bytes() < self.scenario.plan.store.reserve_bytes;
-        if let Some(process) = machine
-            .process
-            .as_ref()
-            .filter(|it| is_low && it.workers.jobs_of(Worker::SnapshotIn) > 0)
-        {
-            self.observer
-                .at(slot)
-                .past_given_up(process.history.oldest_kept());
-        }
     }
 
     fn snapshot_incident(&mut self, id: ProcessId, incident: Incident) {

@@ -489,7 +489,7 @@ impl World {
                 Some(("I42", "is a lone founder, and serves beside"))
             }
             _ if member.lists(other) && !warns(other) => Some(("I42", "does not warn of the cluster of")),
-            _ if other.lists(member) && other.lists(other) && !warns(member) => {
+            _ if other.lists(member) && other.members().iter().any(is_its_member) && !warns(member) => {
                 Some(("I42", "causes no warning at"))
             }
             _ => None,

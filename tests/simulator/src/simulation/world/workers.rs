@@ -108,8 +108,9 @@ impl Job {
         self
     }
 
-    fn first_event(&self) -> Option<Revision> {
-        Some(self.may_give_up.as_ref()?.view().first_event())
+    fn oldest_kept(&self) -> Option<Revision> {
+        let history = self.may_give_up.as_ref()?;
+        Some(Revision(history.view().first_event().0 - 1).max(history.oldest_kept()))
     }
 }
 
@@ -187,7 +188,7 @@ impl World {
         };
         let jobs = process.workers.0.get_mut(&worker).expect("the worker is busy");
         let job = jobs.front_mut().expect("a busy worker has a job");
-        let before = job.first_event();
+        let before = job.oldest_kept();
         let earlier_failures = disk.failures().len();
         let mut progress = job.work.resume();
         while worker == Worker::Log && matches!(progress, Progress::Suspended(step) if step != Step::Sleep) {
@@ -195,10 +196,8 @@ impl World {
         }
         let mut failures = disk.failures().into_iter().skip(earlier_failures);
         job.failed = job.failed.or(failures.find(|failed| *failed != Operation::Read));
-        if let Some(first_event) = job.first_event().filter(|after| Some(*after) > before) {
-            self.observer
-                .at(id.slot)
-                .past_given_up(Revision(first_event.0 - 1));
+        if let Some(oldest_kept) = job.oldest_kept().filter(|after| Some(*after) > before) {
+            self.observer.at(id.slot).past_given_up(oldest_kept);
         }
         match progress {
             Progress::Suspended(step) => {
