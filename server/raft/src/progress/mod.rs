@@ -140,6 +140,11 @@ impl Progress {
         self.matched.map(|matched| matched.min(commit))
     }
 
+    /// The commit index for an empty append, which is limited to the entries that the peer was sent.
+    pub(crate) fn commit_to_append(&self, commit: Index) -> Option<Index> {
+        self.next().previous().map(|sent| sent.min(commit))
+    }
+
     /// Notes that a heartbeat is being sent.
     pub(crate) fn beat(&mut self, now: Time, last: Index) {
         self.may_resume = true;

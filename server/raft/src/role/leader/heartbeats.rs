@@ -131,8 +131,8 @@ fn lacks(peer: &Progress, commit: Index) -> bool {
 
 /// Likewise for an entry that it was sent, and has not acknowledged yet.
 fn lacks_unacknowledged(peer: &Progress, commit: Index) -> bool {
-    let sent = peer.next().previous().map(|sent| sent.min(commit));
-    matches!(peer.state(), State::Replicate(_)) && peer.sent_commit.max(peer.matched()) < sent
+    matches!(peer.state(), State::Replicate(_))
+        && peer.sent_commit.max(peer.matched()) < peer.commit_to_append(commit)
 }
 
 pub(super) fn send_heartbeat(shared: &mut Shared, peer: NodeId, progress: &mut Progress, round: Round) {

@@ -243,8 +243,8 @@ fn fill_window(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
 /// Sends an empty append if the peer was sent entries that have been committed since. Unlike a heartbeat (R21), it
 /// need not wait for the peer's acknowledgement: the peer verifies its log by `prev`.
 pub(super) fn send_commit(shared: &mut Shared, peer: NodeId, progress: &mut Progress) {
-    let sent = progress.next().previous().expect("next is past the first index");
-    if progress.sent_commit < Some(sent.min(shared.commit())) {
+    if progress.sent_commit < progress.commit_to_append(shared.commit()) {
+        let sent = progress.next().previous().expect("next is past the first index");
         let prev = shared.log.id_at(sent).expect("what was sent is in the log");
         send_append(shared, peer, progress, prev, Vec::new());
     }

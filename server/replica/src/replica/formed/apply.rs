@@ -5,7 +5,7 @@ mod planted;
 
 use raftkv_protocol::{CheckedCommand, Command, PeerMessage, decode_command};
 use raftkv_raft::simulation::{mark, mutant, planted};
-use raftkv_raft::{EntryId, EntryKind, Envelope, Message, Ready, RoleName, Time, Transition};
+use raftkv_raft::{EntryId, EntryKind, Envelope, Message, Ready, RoleName, Round, Time, Transition};
 
 use super::Formed;
 use crate::replica::shared::outbox::Outbox;
@@ -36,7 +36,8 @@ impl Formed {
             // Pushed before the messages, so that the disk starts while they are encoded.
             out.push(Output::Write(write));
         }
-        let is_round = |it: &Envelope| matches!(it.message, Message::Heartbeat { round, .. } if round.0 > 0);
+        let is_round =
+            |it: &Envelope| matches!(it.message, Message::Heartbeat { round, .. } if round != Round::NONE);
         let has_round = ready.messages.iter().any(is_round);
         for envelope in ready.messages {
             self.send_envelope(envelope, out);
