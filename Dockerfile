@@ -1,5 +1,5 @@
-# docker build -t raftkv:0.7.0 .
-# docker build -t raftkv-etcd:0.7.0 --target etcd .
+# docker build -t raftkv:0.8.0 .
+# docker build -t raftkv-etcd:0.8.0 --target etcd .
 FROM rust:1.95-bookworm AS build
 RUN rustup component add llvm-tools
 WORKDIR /source

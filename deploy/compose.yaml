@@ -1,9 +1,9 @@
 # Three nodes on one machine: docker compose -f deploy/compose.yaml up --wait
-# Build the image first: docker build -t raftkv:0.7.0 .
+# Build the image first: docker build -t raftkv:0.8.0 .
 name: raftkv
 
 x-node: &node
-  image: raftkv:0.7.0
+  image: raftkv:0.8.0
   pull_policy: never
   restart: unless-stopped
   stop_grace_period: 30s

@@ -54,7 +54,7 @@ spec:
           labelSelector: {matchLabels: {app: raftkv}}
       containers:
         - name: raftkv
-          image: raftkv:0.7.0
+          image: raftkv:0.8.0
           env:
             - name: RAFTKV_ID
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
