@@ -12,6 +12,23 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the last entry of each write does not reach the disk (I4)",
     ),
     (
+        "write_loses_its_first_entry",
+        "the first of several entries of a write does not reach the disk (I5)",
+    ),
+    (
+        "refusal_sent_as_a_vote",
+        "a node that refuses its vote answers that it has granted it (I2)",
+    ),
+    (
+        "write_truncates_at_the_commit",
+        "each write first truncates the log at the commit index (I3)",
+    ),
+    (
+        "leader_falls_silent",
+        "a leader sends nothing more after some entries (I21)",
+    ),
+    ("answer_sent_twice", "each request gets two answers (I19)"),
+    (
         "candidate_overstates_its_log",
         "a candidate names its new term as that of its last entry (I61)",
     ),

@@ -33,6 +33,8 @@ impl Formed {
             self.commit_writes.note_written(&write);
             planted!("commit_stored_ahead_of_its_entries" => let write = planted::with_commit(write, &self.core.raft));
             planted!("write_loses_its_last_entry" => let write = planted::without_last_entry(write));
+            planted!("write_loses_its_first_entry" => let write = planted::without_first_entry(write));
+            planted!("write_truncates_at_the_commit" => let write = planted::truncating(write));
             // Pushed before the messages, so that the disk starts while they are encoded.
             out.push(Output::Write(write));
         }
@@ -40,6 +42,7 @@ impl Formed {
             |it: &Envelope| matches!(it.message, Message::Heartbeat { round, .. } if round != Round::NONE);
         let has_round = ready.messages.iter().any(is_round);
         for envelope in ready.messages {
+            planted!("leader_falls_silent" => if planted::is_late_in_its_term(&self.core.raft) { continue });
             self.send_envelope(envelope, out);
         }
         if has_round {
@@ -65,6 +68,7 @@ impl Formed {
             return;
         }
         planted!("candidate_overstates_its_log" => let envelope = planted::with_present_term(envelope));
+        planted!("refusal_sent_as_a_vote" => let envelope = planted::granting(envelope));
         planted!("heartbeat_of_the_next_term" => let envelope = planted::in_next_term(envelope));
         planted!("heartbeat_commits_beyond_the_match" => let envelope = planted::own_commit(envelope, &self.core.raft));
         planted!("append_commits_its_own_entries" => let envelope = planted::committing_all(envelope, &self.core.raft));

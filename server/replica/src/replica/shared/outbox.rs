@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, Request, Response, Revision};
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::{mutant, planted};
 
 use super::input::{Patience, ReadOptions};
 use super::waits::Jobs;
@@ -111,6 +111,10 @@ impl Outbox {
     /// Ends a request with its response.
     pub(crate) fn answer(&mut self, ticket: Ticket, response: Response) {
         self.shown_revision = self.shown_revision.max(response.header.revision);
+        planted!("answer_sent_twice" => {
+            let (token, response) = (ticket.token, response.clone());
+            self.push(Output::Answer { token, response });
+        });
         self.answer_by(ticket, |token| Output::Answer { token, response });
     }
 

@@ -12,9 +12,32 @@ pub(super) fn without_last_entry(mut write: Write) -> Write {
     write
 }
 
+pub(super) fn without_first_entry(mut write: Write) -> Write {
+    if write.entries.len() > 1 {
+        write.entries.remove(0);
+    }
+    write
+}
+
+pub(super) fn truncating(mut write: Write) -> Write {
+    write.truncate_from = Some(write.hard_state.commit).filter(|commit| commit.get() > 1);
+    write
+}
+
+pub(super) fn is_late_in_its_term(raft: &Raft) -> bool {
+    raft.leader() == Some(raft.id()) && raft.commit().get() > 10 * raft.term().0
+}
+
 pub(super) fn with_present_term(mut envelope: Envelope) -> Envelope {
     if let Message::VoteRequest { last, .. } = &mut envelope.message {
         last.term = envelope.term;
+    }
+    envelope
+}
+
+pub(super) fn granting(mut envelope: Envelope) -> Envelope {
+    if let Message::VoteReply { verdict } = &mut envelope.message {
+        *verdict = raftkv_raft::Verdict::Granted;
     }
     envelope
 }
