@@ -198,7 +198,7 @@ impl Drawing<'_> {
         self.push(Action::Split { half, bridge, for_us });
     }
 
-    /// Restarts a further machine, whose fence must last unless an operator lifts it.
+    /// Restarts a machine, whose fence must last unless an operator lifts it.
     fn maybe_restart(&mut self, on: usize) {
         self.wait();
         match self.rng.u8(..4) {
@@ -229,6 +229,7 @@ impl Drawing<'_> {
         self.then(Disaster::RollBack { node });
         self.wait();
         self.maybe_cut_off(NodeSet::one(node));
+        self.maybe_restart(node);
     }
 
     fn two_passes(&mut self, node: usize) {
@@ -318,6 +319,7 @@ impl Drawing<'_> {
             self.at_us += LISTENS_US * u64::from(replacement.supersedes);
             self.admit_all(node);
         }
+        self.maybe_restart((node + 1) % self.plan.nodes);
     }
 
     /// Admits and promotes each machine as soon as possible.
