@@ -19,6 +19,15 @@ use crate::retry::Kind;
 const QUICK_STATUS: Duration = Duration::from_millis(500);
 
 impl Client {
+    /// Returns the addresses that this client would try: its endpoints, and those of the members that it has learnt.
+    /// Unstable: only for the tests of raftkv.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn known_addresses(&self) -> Vec<String> {
+        let known = self.endpoints(|endpoints| endpoints.all());
+        known.iter().map(|it| it.address().to_string()).collect()
+    }
+
     /// Returns the members of the cluster, as its leader knows them. A client whose endpoints are all URLs gets
     /// them from any ready node.
     ///

@@ -89,6 +89,7 @@ struct Seen {
 
 /// Load that writes new keys, and reads back each of them and an older one, until it is stopped.
 struct Load {
+    client: Client,
     is_over: Arc<AtomicBool>,
     written: Arc<AtomicUsize>,
     thread: JoinHandle<Seen>,
@@ -96,20 +97,21 @@ struct Load {
 
 impl Load {
     fn start(nodes: &[&Node]) -> Load {
-        let endpoints: Vec<String> = nodes
+        let endpoints = nodes
             .iter()
-            .map(|node| format!("127.0.0.1:{}", node.native_port()))
-            .collect();
+            .map(|node| format!("127.0.0.1:{}", node.native_port()));
+        let client = Client::builder().endpoints(endpoints).build().expect("a client");
         let (is_over, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let thread = std::thread::spawn({
-            let (is_over, written) = (is_over.clone(), written.clone());
+            let (client, is_over, written) = (client.clone(), is_over.clone(), written.clone());
             move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.expect("a runtime");
-                runtime.block_on(run(endpoints, is_over, written))
+                runtime.block_on(run(client, is_over, written))
             }
         });
         Load {
+            client,
             is_over,
             written,
             thread,
@@ -128,15 +130,26 @@ impl Load {
         });
     }
 
+    /// Waits until the client has learnt this address of a member.
+    #[track_caller]
+    fn wait_until_it_knows(&self, address: &String) {
+        wait_for(
+            "the client to learn an address",
+            Deadline::seconds(GENEROUS),
+            || {
+                let known = self.client.known_addresses();
+                known.contains(address).then_some(()).ok_or(format!("{known:?}"))
+            },
+        );
+    }
+
     fn end(self) -> Seen {
         self.is_over.store(true, Ordering::Relaxed);
         self.thread.join().expect("the load does not panic")
     }
 }
 
-async fn run(endpoints: Vec<String>, is_over: Arc<AtomicBool>, written: Arc<AtomicUsize>) -> Seen {
-    let endpoints = endpoints.iter().map(String::as_str);
-    let client = Client::builder().endpoints(endpoints).build().expect("a client");
+async fn run(client: Client, is_over: Arc<AtomicBool>, written: Arc<AtomicUsize>) -> Seen {
     let mut seen = Seen::default();
     while !is_over.load(Ordering::Relaxed) {
         let began = Instant::now();
@@ -321,9 +334,9 @@ fn all_nodes_move_to_other_addresses_under_load_and_clients_find_them() {
         nodes[number - 1].wait_until_ready(Deadline::seconds(GENEROUS));
         expected[number - 1][1] = format!("127.0.0.1:{}", nodes[number - 1].native_port());
         wait_for_members(&nodes, &expected);
-        // The client updates its list of members once a second, and a fast machine could move all nodes in less. The load pauses
-        // for 5 ms after each write, so these writes include an update on any machine.
-        load.wait_for_writes(250);
+        // The client updates its list of members once a second, and a fast machine could move all nodes in less.
+        load.wait_until_it_knows(&expected[number - 1][1]);
+        load.wait_for_writes(20);
     }
     wait_for_voters(&nodes[0], &["n1", "n2", "n3"]);
     let seen = load.end();
