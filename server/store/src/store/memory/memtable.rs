@@ -4,8 +4,8 @@
 //! the thread of the first reader that needs an order.
 
 use std::hash::BuildHasher;
-use std::mem;
 use std::sync::Arc;
+use std::{fmt, mem};
 
 use bytes::Bytes;
 use hashbrown::{DefaultHashBuilder, HashTable};
@@ -34,7 +34,6 @@ pub(in crate::store) struct Held {
 ///
 /// # Invariants
 /// The lineage of each slot is relative to the older memtables and the LSM store.
-#[derive(Debug)]
 pub(in crate::store) struct Memtable {
     number: MemtableNumber,
     /// Rows in the order in which their keys were first written. Rows never move and are never removed.
@@ -45,6 +44,15 @@ pub(in crate::store) struct Memtable {
     runs: Arc<Runs>,
     size_bytes: u64,
     bulk_bytes: u64,
+}
+
+/// Leaves out the index, whose order is random. Two traces of one simulated run are then equal.
+impl fmt::Debug for Memtable {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("Memtable");
+        fields.field("number", &self.number).field("rows", &self.rows);
+        fields.finish_non_exhaustive()
+    }
 }
 
 impl Memtable {
