@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::disasters::{Disaster, MOST_MACHINES};
+use super::marks;
 use super::operators::Operation;
 use super::plan::Plan;
 use super::profile::unknown_field;
@@ -384,16 +385,20 @@ impl Scenario {
     fn parse(text: &str) -> Result<Scenario, serde_json::Error> {
         let mut scenario: Scenario = serde_json::from_str(text)?;
         let is_outside = |step: &mut Step| step.action.target().is_some_and(|node| *node >= MOST_MACHINES);
+        let is_unknown = |name: &str| marks::known().all(|mark| mark != name);
+        let has_no_mark = |step: &Step| matches!(&step.action, Action::Strike(it) if is_unknown(&it.mark));
+        let last = MOST_MACHINES - 1;
         let mistake = match unknown_field(&serde_json::from_str(text)?, &serde_json::to_value(&scenario)?) {
             Some(field) => format!("there is no field {field}"),
-            None if !(1..MOST_MACHINES).contains(&scenario.plan.nodes) => {
-                format!("`nodes` must be from 1 to {}", MOST_MACHINES - 1)
+            None if !(1..=last).contains(&scenario.plan.nodes) => format!("`nodes` must be from 1 to {last}"),
+            None if scenario.steps.iter().any(has_no_mark) => {
+                "a strike waits for a mark that the code lacks".to_owned()
+            }
+            None if scenario.plan.operators.spares >= scenario.plan.nodes => {
+                "`spares` must be below `nodes`".to_owned()
             }
             None if scenario.steps.iter_mut().any(is_outside) => {
-                format!(
-                    "a step names a node above {}; they are counted from 0",
-                    MOST_MACHINES - 1
-                )
+                format!("a step names a node above {last}; they are counted from 0")
             }
             None => return Ok(scenario),
         };
@@ -457,6 +462,7 @@ mod tests {
                 "no field plan.disk.volume_byte",
             ),
             ("\"nodes\": 5", "\"nodes\": 0", "from 1 to 7"),
+            ("\"spares\": 0", "\"spares\": 5", "below `nodes`"),
             ("\"via\":4", "\"via\":9", "a node above 7"),
         ] {
             let refusal = Scenario::parse(&text.replace(right, wrong)).expect_err(wrong);

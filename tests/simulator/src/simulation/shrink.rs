@@ -26,9 +26,13 @@ pub fn shrink(
     };
     shrinking.invariant = first.broken();
     shrinking.cut_end(&first);
-    shrinking.simplify_plan();
-    shrinking.drop_steps(|action| !action.is_asked());
-    shrinking.drop_steps(Action::is_asked);
+    // A step can become needless when a later one is dropped.
+    let mut before = None;
+    while before.replace(shrinking.smallest.clone()).as_ref() != Some(&shrinking.smallest) {
+        shrinking.simplify_plan();
+        shrinking.drop_steps(|action| !action.is_asked());
+        shrinking.drop_steps(Action::is_asked);
+    }
     shrinking.smallest
 }
 
@@ -45,11 +49,7 @@ impl Shrinking<'_> {
     /// Runs a scenario, and returns its outcome if the invariant broke again.
     fn try_out(&mut self, scenario: &Scenario) -> Option<Outcome> {
         self.runs = self.runs.checked_sub(1)?;
-        let options = Options {
-            mutant: self.mutant,
-            trace: None,
-        };
-        let outcome = run(scenario, options);
+        let outcome = run(scenario, Options::with(self.mutant));
         let broken = outcome.broken()?;
         self.invariant
             .is_none_or(|invariant| invariant == broken)

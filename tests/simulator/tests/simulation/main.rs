@@ -29,6 +29,25 @@ fn the_same_seed_gives_the_same_trace() {
     }
 }
 
+/// A trace that differs from run to run would spoil the comparison of two versions of the code.
+#[test]
+fn the_same_seed_prints_the_same_trace() {
+    let print = || {
+        let mut sim = std::process::Command::new(env!("CARGO_BIN_EXE_sim"));
+        let printed = sim.args(["--seed", "0", "--trace"]).output();
+        String::from_utf8(printed.expect("the program runs").stdout).expect("text")
+    };
+    let (first, second) = (print(), print());
+    assert!(first.contains("FlushMemtable"));
+    assert_eq!(
+        first
+            .lines()
+            .zip(second.lines())
+            .find(|(one, other)| one != other),
+        None
+    );
+}
+
 #[test]
 fn different_seeds_give_different_traces() {
     let hash = |seed| run(&Scenario::healthy(seed, 1), Options::default()).trace_hash;
@@ -94,4 +113,15 @@ fn a_shrunk_failure_fails_alike_and_is_smaller() {
     assert_eq!(kept.take().as_ref(), Some(&smallest));
     assert_eq!(run(&smallest, Options::with(mutant)).broken(), outcome.broken());
     assert!(smallest.steps.len() < scenario.steps.len());
+}
+
+#[test]
+fn a_shrunk_failure_cannot_be_shrunk_further() {
+    let mutant = Some("X08_hint_taken_for_match");
+    let (seed, _) = search(0..400, 1, 1, mutant).failures.remove(0);
+    let smallest = shrink(&Scenario::from_seed(seed), mutant, usize::MAX, &|_| {});
+    assert_eq!(
+        shrink(&smallest, mutant, usize::MAX, &|_| {}).steps,
+        smallest.steps
+    );
 }

@@ -44,7 +44,7 @@ struct Arguments {
     #[arg(long, conflicts_with_all = ["seeds", "reproducers", "rates", "mutants", "marks", "sweep"])]
     trace: bool,
     /// File for the shrunk schedule of a failure.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["reproducers", "rates", "mutants"])]
     save_schedule: Option<PathBuf>,
     /// Number of threads; default: one for each processor.
     #[arg(long, default_value_t = std::thread::available_parallelism().map_or(1, usize::from))]
@@ -58,9 +58,10 @@ struct Arguments {
     /// Take only the sweeps, the planted bugs or the lines of their table that contain this text. `--mutants`
     /// takes several texts, separated by commas.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    #[arg(conflicts_with_all = ["seed", "seeds", "schedule", "marks"])]
     only: String,
     /// Another table of planted bugs than tests/planted/bugs.txt, to try profiles.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "seeds", "schedule", "mutants", "marks", "sweep"])]
     table: Option<PathBuf>,
     /// First seed of the searches for planted bugs. It also selects the crashes of a sweep with `--stride`.
     #[arg(long, value_name = "SEED", default_value_t = 0, value_parser = clap::value_parser!(u64).range(..1 << 60))]

@@ -68,10 +68,13 @@ pub(crate) fn measure_rates(seeds: u64, arguments: &Arguments) -> Result<bool, S
 /// A miss is no verdict, so only a seed that fails without any planted bug is a failure.
 pub(crate) fn hunt(arguments: &Arguments) -> Result<bool, String> {
     let names = mutants::known().into_iter().map(|(name, _)| name);
-    let names =
-        Vec::from_iter(names.filter(|name| arguments.only.split(',').any(|part| name.contains(part))));
-    if names.is_empty() {
-        return Err(format!("no planted bug has {:?} in its name", arguments.only));
+    let parts = arguments.only.split(',');
+    let names = Vec::from_iter(names.filter(|name| parts.clone().any(|part| name.contains(part))));
+    if let Some(part) = parts
+        .clone()
+        .find(|part| !names.iter().any(|name| name.contains(part)))
+    {
+        return Err(format!("no planted bug has {part:?} in its name"));
     }
     let most_seconds = arguments.seconds.unwrap_or(BLIND_SECONDS).into();
     let (results, hunts) = channel();

@@ -41,6 +41,9 @@ pub(crate) fn replay(scenario: &Scenario, arguments: &Arguments) -> bool {
     if arguments.trace {
         println!("{:#?}", scenario.plan);
     }
+    if let Some(only) = &scenario.plan.only_invariant {
+        println!("only violations of {only:?} are reported, because the plan has `only_invariant`");
+    }
     let outcome = run(scenario, options(arguments));
     println!("seed {}: {:?}", scenario.plan.seed, outcome.statistics);
     let is_fine = has_held(&outcome);
@@ -54,8 +57,10 @@ fn save_shrunk(scenario: &Scenario, arguments: &Arguments) {
     let Some(file) = &arguments.save_schedule else {
         return;
     };
+    if let Err(error) = scenario.save(file) {
+        return eprintln!("{error}");
+    }
     let save = |smaller: &Scenario| smaller.save(file).unwrap_or_else(|error| eprintln!("{error}"));
-    save(scenario);
     let smallest = shrink(scenario, arguments.mutant, 1_000, &save);
     let (from, to, file) = (scenario.steps.len(), smallest.steps.len(), file.display());
     let mutant = String::from_iter(arguments.mutant.map(|name| format!(" --mutant {name}")));
