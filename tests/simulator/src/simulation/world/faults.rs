@@ -372,7 +372,7 @@ impl World {
         (NodeSet(half.0 & !bridge.0), NodeSet(all & !half.0 & !bridge.0))
     }
 
-    fn clock_changed(&mut self, node: usize) {
+    pub(super) fn clock_changed(&mut self, node: usize) {
         if let Some(id) = self.machines[node].process_id() {
             self.arrange_timer(id);
         }

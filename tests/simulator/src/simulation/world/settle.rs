@@ -186,7 +186,7 @@ impl World {
     }
 
     fn heal(&mut self, core: &[usize]) {
-        let set = NodeSet::of(core);
+        let (set, has_slow_link) = (NodeSet::of(core), self.has_slow_link());
         self.network.heal(set);
         for slot in 0..self.machines.len() {
             let is_core = set.contains(slot);
@@ -198,21 +198,25 @@ impl World {
             machine.base.heal();
             // The leader may be outside the core, and must accept writes.
             machine.make_room();
+            // Behind slow links, a node with a fast clock can win each election (docs/reference/nodes.md).
+            if is_core || has_slow_link {
+                machine.clock.set_rate(self.now, machine.rate_ppm);
+            }
             if !is_core {
                 // A machine that is down stays down.
                 machine.is_given_up |= machine.process.is_none();
+                self.clock_changed(slot);
                 continue;
             }
             machine.is_given_up = false;
             machine.stalled_until = 0;
             machine.slower_us = 0;
             machine.paused_until = self.now;
-            machine.clock.set_rate(self.now, machine.rate_ppm);
             let after = machine.life;
             if machine.process.is_none() {
                 self.queue.push(self.now, Happening::Start { slot, after });
             } else {
-                self.restart_stuck(slot);
+                self.clock_changed(slot);
             }
         }
     }
@@ -228,14 +232,6 @@ impl World {
         }
         if choice & 2 != 0 {
             self.network.cut(others, core);
-        }
-    }
-
-    /// Restarts the events of a process: a disk call that stalled before the healing completes by itself, and
-    /// the clock may have changed.
-    fn restart_stuck(&mut self, slot: usize) {
-        if let Some(id) = self.machines[slot].process_id() {
-            self.arrange_timer(id);
         }
     }
 
@@ -393,9 +389,8 @@ impl World {
     fn has_poor_leader(&self, core: &[usize]) -> bool {
         let has_committed = self.observer.committed_at > Some(self.now.saturating_sub(self.rest_bound() / 2));
         let network = &self.scenario.plan.network;
-        let is_slow = |fault: &Action| matches!(fault, Action::SlowLink { .. });
-        let is_bad = network.lost_ppm + network.corrupted_ppm + network.reordered_ppm > 0
-            || self.lasting.values().any(is_slow);
+        let is_bad =
+            network.lost_ppm + network.corrupted_ppm + network.reordered_ppm > 0 || self.has_slow_link();
         let is_stranded = |leader: usize| {
             self.machines[leader].is_damaged()
                 && core
@@ -403,6 +398,11 @@ impl World {
                     .any(|slot| self.network.is_cut(leader, *slot) || self.network.is_cut(*slot, leader))
         };
         self.is_led_from_outside(core) && (is_bad && has_committed || self.leader().is_some_and(is_stranded))
+    }
+
+    fn has_slow_link(&self) -> bool {
+        let is_slow = |fault: &Action| matches!(fault, Action::SlowLink { .. });
+        self.lasting.values().any(is_slow)
     }
 
     /// Returns the operations that members of the core have yet to serve for the checker. If the leader is outside the

@@ -108,9 +108,13 @@ impl Job {
         self
     }
 
-    fn oldest_kept(&self) -> Option<Revision> {
+    /// Returns the revision before its first event, and its oldest readable revision. Either can rise alone.
+    fn beginning(&self) -> Option<(Revision, Revision)> {
         let history = self.may_give_up.as_ref()?;
-        Some(Revision(history.view().first_event().0 - 1).max(history.oldest_kept()))
+        Some((
+            Revision(history.view().first_event().0 - 1),
+            history.oldest_kept(),
+        ))
     }
 }
 
@@ -188,7 +192,7 @@ impl World {
         };
         let jobs = process.workers.0.get_mut(&worker).expect("the worker is busy");
         let job = jobs.front_mut().expect("a busy worker has a job");
-        let before = job.oldest_kept();
+        let before = job.beginning();
         let earlier_failures = disk.failures().len();
         let mut progress = job.work.resume();
         while worker == Worker::Log && matches!(progress, Progress::Suspended(step) if step != Step::Sleep) {
@@ -196,8 +200,8 @@ impl World {
         }
         let mut failures = disk.failures().into_iter().skip(earlier_failures);
         job.failed = job.failed.or(failures.find(|failed| *failed != Operation::Read));
-        if let Some(oldest_kept) = job.oldest_kept().filter(|after| Some(*after) > before) {
-            self.observer.at(id.slot).past_given_up(oldest_kept);
+        if let Some((events, reads)) = job.beginning().filter(|after| Some(*after) > before) {
+            self.observer.at(id.slot).past_given_up(events.max(reads));
         }
         match progress {
             Progress::Suspended(step) => {
