@@ -313,7 +313,8 @@ impl World {
         if !self.can_go_on(&core) {
             // A machine outside the core has become a voter that the quorum needs, so it is healed too.
             self.settling = None;
-            return self.settle_with(self.good_members());
+            let core = self.core_beside_hangs().unwrap_or_else(|| self.good_members());
+            return self.settle_with(core);
         }
         let unrest = self.unrest(&core).map(|what| ("I20", what));
         let unrest = unrest.or_else(|| {
