@@ -54,8 +54,8 @@ pub(super) struct Retention {
     drops_empty_history: Option<StoreNumber>,
     /// Whether a client has asked this node for a trim.
     is_trim_asked: bool,
-    /// Whether a flush has ended since the last poll while a majority was low. The node decides on a trim at that moment.
-    has_flushed_without_room: bool,
+    /// Whether a majority was low at the last poll, or at a flush since. A leader draws its conclusions from reports once per poll.
+    has_lacked_room: bool,
     largest_payload_bytes: u64,
     frozen: Option<Frozen>,
     needless_flushes: u32,
@@ -75,7 +75,7 @@ impl Retention {
             empty_memtables: None,
             drops_empty_history: None,
             is_trim_asked: false,
-            has_flushed_without_room: false,
+            has_lacked_room: false,
             largest_payload_bytes: 0,
             frozen: None,
             needless_flushes: 0,
@@ -87,7 +87,7 @@ impl Retention {
             Input::FreeSpace(measurement) => self.volume_bytes = measurement.volume_bytes,
             Input::MemtableFlushed { store, history, .. } => {
                 self.history = (history.events, history.bytes);
-                self.has_flushed_without_room |= space.may_lack_room(node, now).0;
+                self.has_lacked_room |= space.may_lack_room(node, now).0;
                 let empty = history
                     .memtables
                     .iter()
@@ -148,7 +148,7 @@ impl Retention {
                 _ => {}
             }
         }
-        self.has_flushed_without_room = false;
+        self.has_lacked_room = space.may_lack_room(node, now).0;
         Ok(())
     }
 
@@ -166,7 +166,7 @@ impl Retention {
             || events > limits.max_events
             || bytes > limits.max_bytes.min(self.volume_bytes / 4)
             || is_majority_low
-            || self.has_flushed_without_room
+            || self.has_lacked_room
             || is_any_low && now.since(self.started_at) >= SILENCE_TOLERATED
     }
 
