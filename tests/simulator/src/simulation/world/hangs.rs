@@ -88,16 +88,13 @@ impl World {
 
     /// Returns the machines with a hanging thread.
     pub(super) fn hanging(&self) -> Vec<usize> {
-        let machines = self.machines.iter();
-        machines
-            .filter(|machine| {
-                machine
-                    .process
-                    .as_ref()
-                    .is_some_and(|process| process.hang.is_some())
-            })
-            .map(|machine| machine.slot)
-            .collect()
+        let hangs = |slot: &usize| {
+            self.machines[*slot]
+                .process
+                .as_ref()
+                .is_some_and(|it| it.hang.is_some())
+        };
+        (0..self.machines.len()).filter(hangs).collect()
     }
 
     /// Returns a machine whose hanging thread must cost no client its service: it either serves, or sends its clients

@@ -327,10 +327,13 @@ impl World {
         let is_still_there = |member: &Member| {
             with_log(member.identity, &member.address).is_some() && !heard.doubtful.contains(&member.address)
         };
-        // A joint configuration also names the members that leave.
+        // A joint configuration also names the members that leave. A removed or fenced node claims no other one.
         let keeps_its_place = |caller: &Machine| {
+            let identity = raftkv_raft::NodeId(caller.identity.0);
+            let is_out = caller.fenced_in.is_some() || self.observer.of(caller.slot).was_removed(identity);
             let staying = caller
                 .node()
+                .filter(|_| !is_out)
                 .and_then(Replica::raft)
                 .map(|raft| raft.configuration());
             let stays = |id| staying.is_some_and(|it| it.voters.contains(&id) || it.learners.contains(&id));
