@@ -233,12 +233,12 @@ impl Reads {
     }
 
     fn note_confirmed(&mut self, index: Index, batch: Batch) {
-        if self.readiness == Readiness::Asked(batch.id) {
-            self.readiness = Readiness::Until(index);
-        }
         // A later index can be lower if it comes from another leader, or was overtaken. Waiting for the higher
         // one is always correct.
         let index = self.confirmed.back().map_or(index, |(last, _)| index.max(*last));
+        if self.readiness == Readiness::Asked(batch.id) {
+            self.readiness = Readiness::Until(index);
+        }
         self.confirmed.push_back((index, batch));
     }
 
