@@ -412,8 +412,11 @@ impl Observer {
 
     /// Checks the answer to a request by public id.
     pub(crate) fn roster_answered(&mut self, slot: usize, call: &RosterRequestSent, response: &Response) {
+        // An empty node can have joined another cluster while the request waited.
+        let Some(view) = self.views.get(self.current[slot]) else {
+            return;
+        };
         // A restarted node lists no members until it has applied its log (R81).
-        let view = &self.views[self.current[slot]];
         if !call.request.is_change() && response.outcome.is_err() && view.applied < view.stored_commit {
             return;
         }
