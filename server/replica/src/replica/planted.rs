@@ -173,6 +173,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a damaged node gives up the files of its cluster for a place in the predecessor (R110)",
     ),
     (
+        "joiner_acts_as_the_founder",
+        "a node that has only the first entry of a lone founder gives way to another cluster that lists it (R102)",
+    ),
+    (
         "new_member_acts_on_a_former_list",
         "a new member calls the machine of a founder that has left, and disturbs the cluster there (R110)",
     ),

@@ -159,12 +159,14 @@ impl Core {
         self.raft.role() == RoleName::Leader && self.raft.configuration().voters.len() > 1
     }
 
-    /// Returns whether this cluster has never had a second member and was neither recovered nor restored.
+    /// Returns whether this cluster has never had a second member and was neither recovered nor restored. A node that joins
+    /// later begins with the same first entry, which names only the founder, so that one member must be this node.
     pub(crate) fn is_bootstrapped_alone(&self) -> bool {
         let current = self.members.current();
         may_grow(self.members.bootstrap_payload().as_ref())
             && current.everyone().count() == 1
             && current.removed.is_empty()
+            && (self.is_member(self.config.introduction.identity) || mutant("joiner_acts_as_the_founder"))
     }
 
     pub(crate) fn is_member(&self, identity: NodeId) -> bool {
