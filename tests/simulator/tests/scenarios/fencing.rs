@@ -63,29 +63,6 @@ fn r102_a_machine_that_a_test_cluster_still_lists_stops_nobody() {
     assert!((0..6).all(|machine| warning(&cluster, machine, WarningKind::OtherCluster).is_empty()));
 }
 
-/// Until its first entries arrive, the log of the new node is that of a cluster with one member.
-#[test]
-fn r102_a_reused_machine_stays_with_a_cluster_that_began_as_one_node() {
-    let flags = |number| config(number, if number == 1 { &[] } else { &[2, 3, 4] });
-    let mut cluster = Cluster::new((1..=4).map(flags).collect(), 1);
-    start_each(&mut cluster, 0..4);
-    wait_for(&mut cluster, 0..4);
-    write(&mut cluster, 0, "production");
-    cluster.wipe(3);
-    join_through(&mut cluster, 3, 0);
-    cluster.call(0, add(name(4))).outcome.unwrap();
-    cluster.start(3);
-    cluster.run_until("it has a log", |cluster| cluster.node(3).raft().is_some());
-    cluster.set_apart(&[[0, 3]]);
-    cluster.run_for(WHILE);
-    let reason = why_not_ready(&cluster, 3);
-    assert!(!reason.contains("has founded a new cluster"), "{reason}");
-
-    cluster.set_apart(&[]);
-    wait_for(&mut cluster, [3]);
-    assert!(has(&mut cluster, 3, "production"));
-}
-
 #[test]
 fn r102_two_clusters_that_swap_an_address_both_serve() {
     let mut cluster = site(3, 3, 2);

@@ -28,6 +28,28 @@ fn join_on_a_directory_with_a_cluster_of_its_own_is_warned_about() {
     assert!(is_ready(&cluster, 1), "its data is served as before");
 }
 
+/// Until its first entries arrive, the log of the new node is that of a cluster with one member.
+#[test]
+fn r102_a_node_that_joins_a_lone_founder_has_no_cluster_of_its_own() {
+    let mut cluster = Cluster::new(vec![config(1, &[]), joiner(2, 1)], 400);
+    (0..2).for_each(|machine| cluster.start(machine));
+    cluster.hold_creation(1, true);
+    cluster.run_until("the founder serves", |cluster| is_ready(cluster, 0));
+    cluster.call(0, add_held(name(2))).outcome.unwrap();
+    cluster.run_for(Duration::from_secs(2));
+    cluster.isolate(1);
+    cluster.hold_creation(1, false);
+    cluster.run_for(Duration::from_secs(1));
+    cluster.kill(1);
+    cluster.start(1);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!(
+        cluster.node(1).raft().map(|raft| raft.last().index.get()),
+        Some(1)
+    );
+    assert_eq!(count(&cluster, 1, &LogEvent::JoinIgnored { at: address(1) }), 0);
+}
+
 #[test]
 fn join_is_without_effect_and_without_a_warning_for_a_member() {
     let mut cluster = three_and(Vec::new(), 401);

@@ -371,8 +371,9 @@ impl Observer {
                     self.elected(view, term.0);
                 }
                 // Disks return the data that was written, and correct replicas compute equal states. A node
-                // that reports a difference is therefore wrong, unless the other node has begun a history of its own.
-                Output::LogEvent(LogEvent::StatesDiffer { peer, .. }) if self.forkers.contains(&peer.0) => {}
+                // that reports a difference is therefore wrong, unless one of the two has begun a history of its own.
+                Output::LogEvent(LogEvent::StatesDiffer { peer, .. })
+                    if self.is_fork || self.forkers.contains(&peer.0) => {}
                 Output::LogEvent(
                     log_event @ (LogEvent::StatesDiffer { .. } | LogEvent::Quarantined { .. }),
                 ) if !self.accused.contains(&view) => {
