@@ -111,10 +111,7 @@ impl Outbox {
     /// Ends a request with its response.
     pub(crate) fn answer(&mut self, ticket: Ticket, response: Response) {
         self.shown_revision = self.shown_revision.max(response.header.revision);
-        planted!("answer_sent_twice" => {
-            let (token, response) = (ticket.token, response.clone());
-            self.push(Output::Answer { token, response });
-        });
+        planted!("answer_sent_twice" => self.push(Output::Answer { token: ticket.token, response: response.clone() }));
         self.answer_by(ticket, |token| Output::Answer { token, response });
     }
 
