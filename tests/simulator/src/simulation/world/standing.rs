@@ -273,8 +273,8 @@ impl World {
         };
         let is_watched = self.script.is_none();
         // It has lost the entry of this move, or may not have stored that of an earlier one (docs/operations/members.md).
-        let lacks_a_move = machine.moves > 1 || self.observer.of(id.slot).has_lost_configuration(id.slot);
-        if is_watched && machine.is_moving && lacks_a_move && fence.cause == FenceCause::Outdated {
+        let lacks_a_move = || machine.moves > 1 || self.observer.of(id.slot).has_lost_configuration(id.slot);
+        if is_watched && machine.is_moving && lacks_a_move() && fence.cause == FenceCause::Outdated {
             mark("disasters: a run ended at a limit that the manual states");
             self.is_over = true;
         } else if is_watched && !has_cause {
