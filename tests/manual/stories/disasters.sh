@@ -90,7 +90,9 @@ expired_certificates() {
     local name
     page=docs/operations/disasters.md
     for name in node1 node2 node3; do
-        openssl req -new -key "certificates/$name.key" -subj "/CN=$name" -addext "subjectAltName=DNS:$name" -out request.pem
+        # These machines have no /etc/ssl.
+        openssl req -new -config /dev/null -key "certificates/$name.key" -subj "/CN=$name" -addext "subjectAltName=DNS:$name" \
+            -out request.pem
         succeeds openssl x509 -req -in request.pem -CA certificates/ca.pem -CAkey certificates/ca.key -copy_extensions copy \
             -days -1 -out expired.pem
         ssh "root@$name" systemctl stop raftkv
