@@ -174,7 +174,7 @@ pub const MUTANTS: &[(&str, &str)] = &[
     ),
     (
         "joiner_acts_as_the_founder",
-        "a node that has only the first entry of a lone founder gives way to another cluster that lists it (R102)",
+        "a node that has only the first entry of a lone founder acts as that founder, and waits or rejoins (R102)",
     ),
     (
         "new_member_acts_on_a_former_list",
