@@ -195,7 +195,8 @@ impl World {
             let is_remembered = || process.node.receiver_at(&other.address) == Some(other.identity);
             stored.is_none_or(|member| member.address == other.address && is_remembered())
         });
-        process.syncing.is_none() && process.writes.is_empty() && are_all && are_there
+        let is_durable = process.syncing.is_none() && process.writes.is_empty() && process.install.is_none();
+        is_durable && are_all && are_there
     }
 }
 

@@ -272,9 +272,9 @@ impl World {
             FenceCause::OtherHistory => self.observer.of(id.slot).is_fork(),
         };
         let is_watched = self.script.is_none();
-        // It has lost the entry of this move, or may not have stored that of an earlier one (docs/operations/members.md).
-        let lacks_a_move = || machine.moves > 1 || self.observer.of(id.slot).has_lost_configuration(id.slot);
-        if is_watched && machine.is_moving && lacks_a_move() && fence.cause == FenceCause::Outdated {
+        // The entry of its move was lost with the leader (docs/operations/members.md).
+        let lacks_its_move = || self.observer.of(id.slot).has_lost_configuration(id.slot);
+        if is_watched && machine.is_moving && lacks_its_move() && fence.cause == FenceCause::Outdated {
             mark("disasters: a run ended at a limit that the manual states");
             self.is_over = true;
         } else if is_watched && !has_cause {
