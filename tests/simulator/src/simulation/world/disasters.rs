@@ -166,6 +166,9 @@ impl World {
     /// Switches a further machine off for good. The node whose address it had starts again.
     pub(super) fn switch_off(&mut self, slot: usize) {
         self.kill(slot, Remains::Synced, 0);
+        // Its next use has another address, at which these messages cannot arrive.
+        let is_lost = |one: &Happening| matches!(one, Happening::Message { to, .. } if *to == slot);
+        self.queue.retain(|one| !is_lost(one));
         let machine = &mut self.machines[slot];
         machine.replace_disk(&self.scenario.plan);
         (machine.is_given_up, machine.is_left_out) = (true, true);
