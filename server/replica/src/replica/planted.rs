@@ -213,6 +213,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late join request shows a member without its log (R102)",
     ),
     (
+        "request_hides_damaged_files",
+        "an empty node founds a cluster, because a request for a leader does not show damaged files (R102)",
+    ),
+    (
         "founded_beside_damaged_files",
         "an empty node founds a cluster while a damaged member calls it (R102)",
     ),

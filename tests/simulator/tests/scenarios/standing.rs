@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use raftkv_protocol::internal::{Message, NodeMessage, Occasion, Pieces, WantedRows};
-use raftkv_protocol::{Consistency, ErrorCode, NodeId, PeerMessage, Revision};
+use raftkv_protocol::{
+    Consistency, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, NodeId, PeerMessage,
+    RejoinMessage, Revision,
+};
 
 use super::steps::{
     Cluster, Moves, WHILE, address, code, config, damage, get, has, installs, list, move_node3, name, put,
@@ -453,6 +456,42 @@ fn r102_a_late_message_from_before_its_log_does_not_hide_a_member() {
     }
     cluster.run_for(Duration::from_secs(1));
     assert!(!cluster.is_formed(0));
+}
+
+#[test]
+fn r102_a_request_for_a_leader_does_not_hide_damaged_files() {
+    for is_relayed in [false, true] {
+        let mut cluster = site(3, 0, 10);
+        cluster.kill(2);
+        damage(&mut cluster, 1);
+        cluster.wipe(0);
+        list(&mut cluster, 0, &[]);
+        cluster.start_with(0, |start| {
+            start.settings.founding_wait = raftkv_core::internal::FOUNDING_WAIT
+        });
+        cluster.run_for(Duration::from_secs(1));
+        cluster.isolate(1);
+        cluster.run_for(Duration::from_millis(10));
+        // The damaged node has restarted with another identity, and only its first message arrives.
+        let mut introduction = cluster.settings(1).introduction.clone();
+        introduction.identity = NodeId(7);
+        if is_relayed {
+            let way = JoinRequestPath::Relayed;
+            let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
+            cluster.inject(0, PeerMessage::Membership(request));
+        } else {
+            let (introduction, answered) = (Box::new(introduction), None);
+            let request = NodeMessage::Rejoin(RejoinMessage::Request {
+                introduction,
+                answered,
+            });
+            cluster.tell(0, Input::Message(request));
+        }
+        cluster.run_for(Duration::from_secs(1));
+        assert!(!cluster.is_formed(0), "relayed: {is_relayed}");
+        cluster.run_for(WHILE);
+        assert!(cluster.is_formed(0), "a silent node holds up nobody");
+    }
 }
 
 #[test]

@@ -18,6 +18,7 @@
 //! | a member of a cluster that a listed peer belongs to, or that lists this node | likewise |
 //! | a member that calls | answers that its cluster does not list this node, or falls silent |
 //! | a node that waits beside the files of a cluster | falls silent |
+//! | a node whose request for a leader arrives here | says that it has no files, or falls silent |
 //!
 //! **A cluster that has begun does not wait,** with one exception: the node that has founded it alone, in its first hour
 //! ([`other_cluster_listing`]).
@@ -378,7 +379,14 @@ impl Own<'_> {
         };
         let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
         let silent = || statements.awaited().find(|at| statements.at(now, at).is_none());
-        let objector = spoken.or_else(silent).cloned().map(Obstacle::Objector);
+        // A damaged node draws an identity at each start, and its first message can be such a request.
+        let asking = || {
+            let mut askers = statements.newcomers(now);
+            let asker = askers.find(|one| one.asks_a_leader && !mutant("request_hides_damaged_files"));
+            asker.map(|one| &one.node.address)
+        };
+        let objector = spoken.or_else(silent).or_else(asking);
+        let objector = objector.cloned().map(Obstacle::Objector);
         objector.or((now < self.listening_until).then_some(Obstacle::Listening))
     }
 }

@@ -7,8 +7,8 @@ use raftkv_protocol::internal::{
     Account, Condition, FenceCause, Message, NodeMessage, Occasion, Residence, Restore,
 };
 use raftkv_protocol::{
-    Address, ClusterId, ClusterVersion, FormedIn, Introduction, Member, MembershipMessage, NodeId, NodeName,
-    PeerMessage, RejoinMessage, VersionMessage,
+    Address, ClusterId, ClusterVersion, FormedIn, Introduction, JoinRequestPath, Member, MembershipMessage,
+    NodeId, NodeName, PeerMessage, RejoinMessage, VersionMessage,
 };
 use raftkv_raft::Time;
 
@@ -57,6 +57,8 @@ pub(super) struct Said {
 pub(super) struct Introduced {
     pub(super) node: Introduction,
     pub(super) asks_to_join: bool,
+    /// Whether it came in a request for a leader. That never has an account, even if its sender has files.
+    pub(super) asks_a_leader: bool,
     pub(super) restore: Option<Restore>,
     /// The members of the cluster that its own has succeeded.
     pub(super) predecessors: Vec<NodeId>,
@@ -137,9 +139,14 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
         _ => return None,
     };
     let cluster = node.formed.as_ref().map(|formed| formed.cluster);
+    let asks_a_leader = match input {
+        Input::Peer(PeerMessage::Membership(JoinRequest(request))) => request.way == JoinRequestPath::Relayed,
+        _ => asks_to_join,
+    };
     let introduced = Some(Introduced {
         node: node.clone(),
         asks_to_join,
+        asks_a_leader,
         restore,
         predecessors: Vec::new(),
         at: now,
