@@ -66,6 +66,8 @@ impl World {
             _ if self.settling.is_some() => {}
             DisasterStep::Again { disaster, tries } => self.try_disaster(disaster, tries),
             DisasterStep::Ends { slot, uses } if self.machines[slot].uses != uses => {}
+            // Its disk was empty already, and it has joined.
+            DisasterStep::Ends { slot, .. } if self.is_good_member(slot) => {}
             DisasterStep::Ends { slot, .. } if slot >= self.scenario.plan.nodes => self.switch_off(slot),
             DisasterStep::Ends { slot, .. } => self.join_new_cluster(slot),
         }
