@@ -152,6 +152,8 @@ pub(crate) struct ForwardedReads {
 struct Forwarded {
     caller: ReadId,
     sent: Time,
+    /// The own commit index at that time. No leader of the same history has a lower one.
+    commit: Index,
     /// The leader's commit index, which no quorum has confirmed yet.
     early: Option<Index>,
     /// Other voters that have answered this request in the leader's term.
@@ -204,10 +206,18 @@ impl ForwardedReads {
         self.wants_witnesses
     }
 
-    pub(crate) fn sent(&mut self, caller: ReadId, sent_as: ReadId, now: Time, config: &Config) {
+    pub(crate) fn sent(
+        &mut self,
+        caller: ReadId,
+        sent_as: ReadId,
+        commit: Index,
+        now: Time,
+        config: &Config,
+    ) {
         let forwarded = Forwarded {
             caller,
             sent: now,
+            commit,
             early: None,
             witnesses: BTreeSet::new(),
             expires: now.after(config.election_timeout * EXPIRY_TIMEOUTS),
@@ -215,6 +225,15 @@ impl ForwardedReads {
         };
         self.next_check = self.next_check.min(forwarded.next_check());
         self.pending.insert(sent_as, forwarded);
+    }
+
+    /// The own commit index at the time of the pending request that an answer, early or final, belongs to.
+    pub(crate) fn commit_before(&self, answer: ReadId) -> Option<Index> {
+        let request = self
+            .pending
+            .get(&answer)
+            .or_else(|| self.pending.get(&early_id(answer)));
+        request.map(|forwarded| forwarded.commit)
     }
 
     /// Notes an early index. Returns whether its request is pending.
@@ -355,7 +374,7 @@ mod tests {
     fn r68_a_forwarded_read_is_repeated_and_dropped_at_last() {
         let config = Config::default();
         let mut reads = ForwardedReads::default();
-        reads.sent(ReadId(1), ReadId(100), Time(0), &config);
+        reads.sent(ReadId(1), ReadId(100), index(1), Time(0), &config);
         let due = reads.due(reads.next_check(), &config);
         assert_eq!(due.retried, [ReadId(100)]);
         let due = reads.due(Time(0).after(config.election_timeout * EXPIRY_TIMEOUTS), &config);
@@ -368,7 +387,7 @@ mod tests {
     fn r68_the_first_answer_to_any_try_counts_and_no_other() {
         let config = Config::default();
         let mut reads = ForwardedReads::default();
-        reads.sent(ReadId(1), ReadId(100), Time(0), &config);
+        reads.sent(ReadId(1), ReadId(100), index(1), Time(0), &config);
         reads.due(reads.next_check(), &config);
         assert_eq!(reads.answered(ReadId(100), Time(0)), Some(ReadId(1)));
         assert_eq!(reads.answered(ReadId(100), Time(0)), None, "it was answered");

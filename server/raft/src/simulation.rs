@@ -56,6 +56,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower serves a linearizable read before it sees that its leader lacks its committed entries (R109)",
     ),
     (
+        "read_index_below_the_commit_accepted",
+        "a follower takes a read index from a second leader of its term, which lacks its committed entries (R109)",
+    ),
+    (
         "other_history_below_the_base_accepted",
         "a follower that has cut its log follows a leader that lacks its committed entries (R19)",
     ),

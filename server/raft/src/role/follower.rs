@@ -236,7 +236,7 @@ impl Follower {
             return Err(ReadError::Overloaded);
         }
         let sent_as = shared.fresh_read_id();
-        self.reads.sent(id, sent_as, now, &shared.config);
+        self.reads.sent(id, sent_as, shared.commit(), now, &shared.config);
         ask(shared, leader, sent_as);
         if self.reads.wants_witnesses() {
             let configuration = shared.configurations.committed(shared.commit());
@@ -274,6 +274,11 @@ impl Follower {
         let is_committed = index.is_some_and(|index| index > Index::FIRST && index <= shared.commit());
         let is_foreign = is_committed && shared.log.last().term != shared.term();
         if is_foreign && !mutant("read_index_of_another_history_accepted") {
+            return;
+        }
+        // A rolled-back copy can also elect itself in the very term of the own entries. Its index is then too low.
+        let is_behind = index.is_some() && index < self.reads.commit_before(id);
+        if is_behind && !mutant("read_index_below_the_commit_accepted") {
             return;
         }
         // The leader has committed this index: the read need not wait for an append that says so.

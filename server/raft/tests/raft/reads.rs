@@ -3,7 +3,7 @@
 use crate::harness::lone::{
     Lone, accepted, append, heartbeat, messages, no_round_answered, round_answered, session,
 };
-use crate::harness::{Durable, ROUNDS_PER_TERM, id, index, voters};
+use crate::harness::{Durable, ROUNDS_PER_TERM, entry, id, index, voters};
 use raftkv_raft::{Config, Envelope, Message, NodeId, ReadError, ReadId, ReadOutcome};
 
 fn read(lone: &mut Lone, id: u64) -> Vec<Envelope> {
@@ -162,6 +162,25 @@ fn r69_answer_to_a_former_life_is_nothing_to_this_one() {
     follower.restart();
     follower.hear(2, 1, heartbeat(None, 2));
     assert_ne!(request(read(&mut follower, 8)), before);
+}
+
+#[test]
+fn r109_a_read_index_below_the_own_commit_index_is_ignored() {
+    let mut follower = Lone::new();
+    let log = Vec::from_iter((2..=4).map(|at| entry(id(at, 2), "put")));
+    follower.hear(2, 2, append(id(1, 1), 3, log));
+    follower.persist();
+    let asked = request(read(&mut follower, 7));
+    let answer = |at| Message::ReadIndexReply {
+        id: asked,
+        index: Some(index(at)),
+    };
+    follower.hear(2, 2, answer(2));
+    assert_eq!(follower.node.reads, []);
+    // A commit after the request does not count.
+    follower.hear(2, 2, append(id(4, 2), 4, Vec::new()));
+    follower.hear(2, 2, answer(3));
+    assert_eq!(follower.node.reads, [confirmed(7, 3)]);
 }
 
 #[test]
