@@ -277,8 +277,8 @@ impl Follower {
             return;
         }
         // A rolled-back copy can also elect itself in the very term of the own entries. Its index is then too low.
-        let is_behind = index.is_some() && index < self.reads.commit_before(id);
-        if is_behind && !mutant("read_index_below_the_commit_accepted") {
+        let is_too_low = index.is_some() && index < self.reads.commit_before(id);
+        if is_too_low && !mutant("read_index_below_the_commit_accepted") {
             return;
         }
         // The leader has committed this index: the read need not wait for an append that says so.

@@ -117,6 +117,11 @@ impl EmptyRanges {
         }
     }
 
+    /// The number of tombstones that all ranges are thought to have.
+    fn weight(&self) -> u128 {
+        self.0.iter().map(|known| u128::from(known.passed)).sum()
+    }
+
     fn place_of(&self, key: &[u8]) -> Option<usize> {
         let at = self
             .0
@@ -167,7 +172,12 @@ impl KnownEmpty {
     /// Records a put of `key` at `revision`.
     pub(in crate::store) fn put(&mut self, key: &[u8], revision: Revision) {
         if !self.ranges.0.is_empty() {
+            let before = cfg!(debug_assertions).then(|| self.ranges.weight());
             self.ranges.put(key);
+            debug_assert!(
+                Some(self.ranges.weight()) <= before,
+                "a put adds no tombstones (R140)"
+            );
         }
         if self.since.is_none() {
             return;
@@ -363,13 +373,12 @@ mod tests {
     #[test]
     fn puts_neither_add_weight_nor_exceed_the_limit() {
         let mut rng = fastrand::Rng::with_seed(1);
-        let weight = |known: &EmptyRanges| known.0.iter().map(|known| known.passed).sum::<u64>();
         let mut known = EmptyRanges::default();
         for poll in 1..=60 {
             let range = range("jobs/", "jobs0");
             known.learn(EmptyRange { range, passed: 100 });
             (0..100).for_each(|_| known.put(format!("jobs/{:016x}", rng.u64(..)).as_bytes()));
-            assert_eq!(weight(&known), poll * 100);
+            assert_eq!(known.weight(), poll * 100);
         }
         for _ in 0..5000 {
             known.put(format!("jobs/{:016x}", rng.u64(..)).as_bytes());

@@ -11,8 +11,10 @@
 //! requests.rs    deadlines, fresh reads, and writes that are applied before their answer
 //! space.rs       full disks
 //! retention.rs   trims of history, and flushes without a cause
+//! growth.rs      memtables and entries that pile up
 //! ```
 
+mod growth;
 mod leading;
 mod members;
 mod requests;
@@ -38,6 +40,7 @@ pub(crate) struct Conduct {
     requests: requests::Requests,
     space: space::Space,
     retention: retention::Retention,
+    growth: growth::Growth,
     polled_at: Time,
 }
 
@@ -49,6 +52,7 @@ impl Conduct {
             requests: requests::Requests::default(),
             space: space::Space::default(),
             retention: retention::Retention::new(node, now),
+            growth: growth::Growth::default(),
             polled_at: now,
         }
     }
@@ -65,6 +69,7 @@ impl Conduct {
         self.leading.note(&input);
         self.requests.note(now, &input, committed);
         self.retention.note(node, now, &input, &self.space);
+        self.growth.note(node, &input);
         let offered = self.space.note(node, now, &input);
         let may_overwrite = members::may_overwrite(node, now, &input);
         node.handle(now, input);
@@ -92,6 +97,7 @@ impl Conduct {
         self.votes.check(node, now, outputs, awake.is_some())?;
         self.leading.check(node, now, outputs, awake)?;
         self.retention.check(node, now, outputs, &self.space)?;
+        self.growth.check(node, outputs)?;
         self.space.check_refusals(outputs, &self.requests)?;
         self.space.check(node, now, outputs, without_room)?;
         self.requests.check(node, now, outputs, committed)
