@@ -121,32 +121,8 @@ impl FaultKind {
                         (Some(volume_bytes), volume_bytes / 8);
                 }
             }
-            // These kinds occur at single moments; `draw` creates them.
-            FaultKind::Crash
-            | FaultKind::PowerLoss
-            | FaultKind::CrashAtEffect
-            | FaultKind::CrashInDisk
-            | FaultKind::ClusterPowerFailure
-            | FaultKind::Pause
-            | FaultKind::ClockJump
-            | FaultKind::OneWayCut
-            | FaultKind::Isolation
-            | FaultKind::Split
-            | FaultKind::Bridge
-            | FaultKind::SlowLink
-            | FaultKind::CloggedLink
-            | FaultKind::ConnectionReset
-            | FaultKind::DiskStall
-            | FaultKind::SlowDisk
-            | FaultKind::FullDisk
-            | FaultKind::WriteError
-            | FaultKind::SyncError
-            | FaultKind::ReadError
-            | FaultKind::BitRot
-            | FaultKind::Wipe
-            | FaultKind::LeaderCrash
-            | FaultKind::LeaderStall
-            | FaultKind::CrashInFlush => {}
+            // The other kinds occur at single moments; `draw` creates them.
+            _ => {}
         }
     }
 

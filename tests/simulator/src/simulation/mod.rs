@@ -44,7 +44,7 @@
 //! network.rs    links between nodes
 //! random.rs     independent random streams of a seed
 //! world/        machines, disks, clients, faults; in `scripted/`, the same world for scripts
-//! observer/     invariants I1 to I36
+//! observer/     the checks of the invariants
 //! run.rs        one run and its outcome
 //! trace.rs      hash and text of a run's events
 //! search.rs     many seeds in parallel
