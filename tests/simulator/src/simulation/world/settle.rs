@@ -147,8 +147,8 @@ impl World {
             all.sort_unstable();
             return all;
         }
-        // Nodes with a log come first: the others can get one only through them.
-        all.sort_by_key(|&slot| !self.observer.is_formed(slot));
+        // Only members count for the quorum. Those with a log come first: the others can get one only through them.
+        all.sort_by_key(|&slot| (!self.is_good_member(slot), !self.observer.is_formed(slot)));
         let quorum = configuration.voters.len() / 2 + 1;
         let most = all.len().max(quorum);
         all.truncate(if rng.bool() {
