@@ -213,8 +213,8 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late join request shows a member without its log (R102)",
     ),
     (
-        "request_hides_damaged_files",
-        "an empty node founds a cluster, because a request for a leader does not show damaged files (R102)",
+        "later_message_hides_damaged_files",
+        "an empty node founds a cluster, because the last message of a damaged node does not show its files (R102)",
     ),
     (
         "founded_beside_damaged_files",

@@ -459,8 +459,8 @@ fn r102_a_late_message_from_before_its_log_does_not_hide_a_member() {
 }
 
 #[test]
-fn r102_a_request_for_a_leader_does_not_hide_damaged_files() {
-    for is_relayed in [false, true] {
+fn r102_a_later_message_does_not_hide_damaged_files() {
+    for kind in ["relayed join", "rejoin", "introduction"] {
         let mut cluster = site(3, 0, 10);
         cluster.kill(2);
         damage(&mut cluster, 1);
@@ -472,23 +472,24 @@ fn r102_a_request_for_a_leader_does_not_hide_damaged_files() {
         cluster.run_for(Duration::from_secs(1));
         cluster.isolate(1);
         cluster.run_for(Duration::from_millis(10));
-        // The damaged node has restarted with another identity, and only its first message arrives.
+        // The damaged node has restarted, or the message is a late one from its previous process.
         let mut introduction = cluster.settings(1).introduction.clone();
         introduction.identity = NodeId(7);
-        if is_relayed {
-            let way = JoinRequestPath::Relayed;
-            let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
-            cluster.inject(0, PeerMessage::Membership(request));
-        } else {
-            let (introduction, answered) = (Box::new(introduction), None);
-            let request = NodeMessage::Rejoin(RejoinMessage::Request {
-                introduction,
-                answered,
-            });
-            cluster.tell(0, Input::Message(request));
-        }
+        let message = match kind {
+            "relayed join" => {
+                let way = JoinRequestPath::Relayed;
+                let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
+                Input::Peer(PeerMessage::Membership(request))
+            }
+            "rejoin" => Input::Message(NodeMessage::Rejoin(RejoinMessage::Request {
+                introduction: Box::new(introduction),
+                answered: None,
+            })),
+            _ => Input::Peer(PeerMessage::Introduce(introduction)),
+        };
+        cluster.tell(0, message);
         cluster.run_for(Duration::from_secs(1));
-        assert!(!cluster.is_formed(0), "relayed: {is_relayed}");
+        assert!(!cluster.is_formed(0), "{kind}");
         cluster.run_for(WHILE);
         assert!(cluster.is_formed(0), "a silent node holds up nobody");
     }

@@ -17,8 +17,7 @@
 //! | a member in a directory that was moved aside | answers that it has no files |
 //! | a member of a cluster that a listed peer belongs to, or that lists this node | likewise |
 //! | a member that calls | answers that its cluster does not list this node, or falls silent |
-//! | a node that waits beside the files of a cluster | falls silent |
-//! | a node whose request for a leader arrives here | says that it has no files, or falls silent |
+//! | a node that waits beside the files of a cluster | has not said so for 5 s |
 //!
 //! **A cluster that has begun does not wait,** with one exception: the node that has founded it alone, in its first hour
 //! ([`other_cluster_listing`]).
@@ -370,7 +369,7 @@ impl Own<'_> {
     pub(super) fn objection(&self, statements: &Statements, now: Time) -> Option<Obstacle> {
         planted!("founded_beside_known_members" => return None);
         let objects = |(address, said): &(&Address, &Said)| match said.cluster {
-            None => said.account.is_some() && !mutant("founded_beside_damaged_files"),
+            None => false,
             Some(_) if said.identity == self.node.identity || is_listed(self.node, address) => false,
             Some(_) => {
                 statements.is_awaited(address)
@@ -379,13 +378,9 @@ impl Own<'_> {
         };
         let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
         let silent = || statements.awaited().find(|at| statements.at(now, at).is_none());
-        // A damaged node draws an identity at each start, and its first message can be such a request.
-        let asking = || {
-            let mut askers = statements.newcomers(now);
-            let asker = askers.find(|one| one.asks_a_leader && !mutant("request_hides_damaged_files"));
-            asker.map(|one| &one.node.address)
-        };
-        let objector = spoken.or_else(silent).or_else(asking);
+        let damaged = statements.beside_files(now).next();
+        let damaged = damaged.filter(|_| !mutant("founded_beside_damaged_files"));
+        let objector = damaged.or(spoken).or_else(silent);
         let objector = objector.cloned().map(Obstacle::Objector);
         objector.or((now < self.listening_until).then_some(Obstacle::Listening))
     }

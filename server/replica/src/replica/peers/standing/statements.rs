@@ -7,10 +7,11 @@ use raftkv_protocol::internal::{
     Account, Condition, FenceCause, Message, NodeMessage, Occasion, Residence, Restore,
 };
 use raftkv_protocol::{
-    Address, ClusterId, ClusterVersion, FormedIn, Introduction, JoinRequestPath, Member, MembershipMessage,
-    NodeId, NodeName, PeerMessage, RejoinMessage, VersionMessage,
+    Address, ClusterId, ClusterVersion, FormedIn, Introduction, Member, MembershipMessage, NodeId, NodeName,
+    PeerMessage, RejoinMessage, VersionMessage,
 };
 use raftkv_raft::Time;
+use raftkv_raft::simulation::mutant;
 
 use super::{ALIVE, PATIENCE};
 use crate::replica::Input;
@@ -36,6 +37,8 @@ struct Sender {
     /// Whether a member is or was there, so that only its own answer shows that it has no cluster.
     is_awaited: bool,
     answered_at: Option<Time>,
+    /// The last statement of a node that waits there beside damaged files.
+    showed_files_at: Option<Time>,
 }
 
 /// The last statement from an address.
@@ -57,8 +60,6 @@ pub(super) struct Said {
 pub(super) struct Introduced {
     pub(super) node: Introduction,
     pub(super) asks_to_join: bool,
-    /// Whether it came in a request for a leader. That never has an account, even if its sender has files.
-    pub(super) asks_a_leader: bool,
     pub(super) restore: Option<Restore>,
     /// The members of the cluster that its own has succeeded.
     pub(super) predecessors: Vec<NodeId>,
@@ -139,14 +140,9 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
         _ => return None,
     };
     let cluster = node.formed.as_ref().map(|formed| formed.cluster);
-    let asks_a_leader = match input {
-        Input::Peer(PeerMessage::Membership(JoinRequest(request))) => request.way == JoinRequestPath::Relayed,
-        _ => asks_to_join,
-    };
     let introduced = Some(Introduced {
         node: node.clone(),
         asks_to_join,
-        asks_a_leader,
         restore,
         predecessors: Vec::new(),
         at: now,
@@ -259,6 +255,14 @@ impl Statements {
         rows.filter_map(move |(address, row)| Some((address, row.fresh(now)?)))
     }
 
+    /// The addresses at which a node has just waited beside damaged files. No later message takes that back: such a node
+    /// draws an identity at each start, so its messages cannot be put in order, and its requests do not mention the files.
+    pub(super) fn beside_files(&self, now: Time) -> impl Iterator<Item = &Address> {
+        let is_recent = move |row: &Sender| row.showed_files_at.is_some_and(|at| now.since(at) < ALIVE);
+        let rows = self.rows.iter().filter(move |(_, row)| is_recent(row));
+        rows.map(|(address, _)| address)
+    }
+
     /// The running nodes without a log.
     pub(super) fn newcomers(&self, now: Time) -> impl Iterator<Item = &Introduced> {
         let without_log = self.fresh(now).filter(|(_, said)| said.cluster.is_none());
@@ -313,6 +317,11 @@ impl Sender {
 
     /// `None`: the identity has just left this address, so the statement may be older than the recorded one.
     fn record(&mut self, now: Time, mut said: Said) -> Option<()> {
+        if said.cluster.is_none() && said.account.is_some() {
+            self.showed_files_at = Some(now);
+        } else if mutant("later_message_hides_damaged_files") {
+            self.showed_files_at = None;
+        }
         let has_left = |(identity, at)| identity == said.identity && now.since(at) < PATIENCE;
         self.is_doubtful = self.former.is_some_and(has_left);
         if self.is_doubtful {
