@@ -61,6 +61,12 @@ impl Observer {
             .map_or(0, |view| view.durable.len())
     }
 
+    /// Returns whether the log of `other` has all entries that `slot` has applied.
+    pub(crate) fn has_entries_of(&self, other: usize, slot: usize) -> bool {
+        let view = self.views.get(self.current[slot]);
+        view.is_none_or(|view| self.durable_entries(other) as u64 >= view.applied)
+    }
+
     /// Returns an observer for the same run that has seen no cluster.
     pub(super) fn empty_like(&self) -> Observer {
         let mut observer = Observer::new(self.current.len(), self.limits, self.timekeeping.clone());

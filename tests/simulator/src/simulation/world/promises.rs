@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | a node loses its data; the voters change | a majority keeps its data, whichever of the requested changes take effect | repair.md |
 //! | a member is removed | no other removal and no move is under way | members.md |
-//! | the state of a node is damaged | another member has an intact one | repair.md |
+//! | the state of a node is damaged | another member has an intact one, and the entries to bring it up to date | repair.md |
 //! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
 //! | a node moves | it knows where all members are, and no other node moves | members.md |
 //! | two nodes exchange their addresses | each may move, and is in a quorum without the other; no state is damaged | members.md |
@@ -76,6 +76,10 @@ impl World {
                         && other.process.is_some()
                         && !other.is_damaged()
                         && self.is_good_member(other.slot)
+                        && self.observer.has_entries_of(other.slot, slot)
+                        && !self
+                            .asked_changes()
+                            .any(|it| *it == Shrinking::Removal(other.slot))
                 };
                 !self.machines[slot].is_left_out
                     && self.machines.iter().filter(|machine| machine.is_moving).count() < 2
