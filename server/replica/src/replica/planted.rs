@@ -345,6 +345,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower whose disk hangs accepts calls and watches (R160)",
     ),
     (
+        "stalled_candidate_keeps_its_clients",
+        "a node whose disk hangs during its campaign keeps its clients, and never serves them (R160)",
+    ),
+    (
         "hanging_snapshot_keeps_its_clients",
         "a follower whose disk hangs during a snapshot accepts calls and watches (R160)",
     ),

@@ -255,6 +255,35 @@ fn r160_a_follower_whose_disk_hangs_during_a_snapshot_closes_its_gate() {
 }
 
 #[test]
+fn r160_a_node_whose_disk_hangs_closes_its_gate_without_a_leader_too() {
+    let (mut cluster, leader, stalled) = with_stalled_follower(1024);
+    write(&mut cluster, leader, "not stored");
+    cluster.isolate(stalled);
+    wait_for(&mut cluster, stalled, Gate::Leaderless);
+    cluster.run_for(6 * SECOND);
+    assert_eq!(gate(&cluster, stalled), Gate::Stalled);
+    assert_refuses_at_once(&mut cluster, stalled, ErrorCode::NotServing);
+    assert_serves_stale_reads(&mut cluster, stalled);
+
+    cluster.resume_disk(stalled);
+    wait_for(&mut cluster, stalled, Gate::Leaderless);
+}
+
+#[test]
+fn r160_nodes_without_a_leader_keep_their_clients_if_all_disks_hang() {
+    let mut cluster = Cluster::ready(3);
+    let leader = cluster.leader().unwrap();
+    (0..3).for_each(|machine| cluster.stall_disk(machine));
+    cluster.ask(leader, put("k", "v"));
+    cluster.run_for(SECOND);
+    cluster.kill(leader);
+    cluster.run_for(20 * SECOND);
+    for machine in (0..3).filter(|machine| *machine != leader) {
+        assert_eq!(gate(&cluster, machine), Gate::Leaderless);
+    }
+}
+
+#[test]
 fn r160_a_former_leader_whose_disk_hangs_serves_reads() {
     let mut cluster = Cluster::ready(12);
     let stalled = cluster.leader().unwrap();

@@ -88,6 +88,7 @@ impl Formed {
         self.following = self.following_at(now);
         let is_full = self.core.space.is_full() && !mutant("full_node_keeps_its_clients");
         let gate = match self.following {
+            Following::Leaderless if self.is_stuck_apart(now) => Gate::Stalled,
             Following::Leaderless => Gate::Leaderless,
             _ if is_full => Gate::Full,
             Following::Stalled => Gate::Stalled,
@@ -164,6 +165,14 @@ impl Formed {
             Following::Electing(until) if now >= until => Following::Leaderless,
             same @ (Following::Electing(_) | Following::Leaderless) => same,
         }
+    }
+
+    /// Returns whether the log hangs here, and the others can do without this node. It may then never hear of their
+    /// leader: after a campaign it ignores older terms, and cannot announce its own before that is stored.
+    fn is_stuck_apart(&self, now: Time) -> bool {
+        planted!("stalled_candidate_keeps_its_clients" => return false);
+        let core = &self.core;
+        core.waits.is_log_stuck_for(now, LEADER_REPORTS_WITHIN) && self.peers.can_others_go_on(core, now)
     }
 
     /// Returns whether this follower cannot apply entries, while its leader works. A leader

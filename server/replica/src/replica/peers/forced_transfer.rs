@@ -195,6 +195,12 @@ impl Peers {
         leader.is_some_and(|leader| self.relief.is_stuck(now, leader))
     }
 
+    /// Returns whether the other voters are a quorum without those that have reported stuck work.
+    pub(crate) fn can_others_go_on(&self, core: &Core, now: Time) -> bool {
+        let works = |node| node != core.raft.id() && !self.relief.is_stuck(now, node);
+        is_quorum(core.raft.configuration(), works)
+    }
+
     /// Tells the other voters while work of this node is stuck.
     pub(super) fn report_stuck_work(&mut self, core: &Core, now: Time, out: &mut Outbox) {
         if now < self.relief.report_at || core.waits.stuck(now).is_none() {

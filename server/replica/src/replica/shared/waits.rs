@@ -141,7 +141,12 @@ impl Waits {
 
     /// Returns whether a write to the log is stuck.
     pub(crate) fn is_log_stuck(&self, now: Time) -> bool {
-        self.steps[Work::LogWrite as usize].is_some_and(|(_, since)| now.since(since) >= self.limit)
+        self.is_log_stuck_for(now, Duration::ZERO)
+    }
+
+    /// Returns whether a write to the log has been stuck for `margin`.
+    pub(crate) fn is_log_stuck_for(&self, now: Time, margin: Duration) -> bool {
+        self.steps[Work::LogWrite as usize].is_some_and(|(_, since)| now.since(since) >= self.limit + margin)
     }
 
     /// Returns whether the node has applied no entry for `margin`, and has been unable to store or to apply entries for
