@@ -27,7 +27,8 @@ pub(super) struct Space {
     /// Whether its last measurement was below an eighth of the reserve, and below the reserve.
     is_at_floor: bool,
     is_below_reserve: bool,
-    /// Whether it has been below the reserve, and has not exceeded that by a quarter since.
+    /// Whether that measurement was less than a quarter above the reserve, and whether it has been short since it had more.
+    is_near_reserve: bool,
     is_low: bool,
     /// A put may take a quarter of the free space beyond half of the reserve. `None` before the first measurement.
     largest_put_bytes: Option<u64>,
@@ -77,7 +78,7 @@ impl Space {
                 let (free, reserve) = (measurement.free_bytes, node.settings().retention.reserve_bytes);
                 (self.is_at_floor, self.is_below_reserve) = (free < reserve / 8, free < reserve);
                 self.largest_put_bytes = Some(free.saturating_sub(reserve / 2) / 4);
-                self.is_low = free < reserve + u64::from(self.is_short()) * (reserve / 4);
+                self.is_near_reserve = free < reserve + reserve / 4;
             }
             Input::FlushLacksSpace { .. } => self.does_flush_wait = true,
             Input::MemtableFlushed { .. } => self.does_flush_wait = false,
@@ -103,6 +104,7 @@ impl Space {
             }
             _ => {}
         }
+        self.is_low = self.is_below_reserve || self.is_near_reserve && self.is_short();
         self.was_short |= self.is_short();
         self.had_enough |= !self.is_below_reserve;
         let (raft, message) = (node.raft()?, received(input)?);
