@@ -379,7 +379,7 @@ impl Own<'_> {
         let spoken = statements.fresh(now).find(objects).map(|(address, _)| address);
         let silent = || statements.awaited().find(|at| statements.at(now, at).is_none());
         let damaged = statements.beside_files(now).next();
-        let damaged = damaged.filter(|_| !mutant("founded_beside_damaged_files"));
+        planted!("founded_beside_damaged_files" => let damaged = None);
         let objector = damaged.or(spoken).or_else(silent);
         let objector = objector.cloned().map(Obstacle::Objector);
         objector.or((now < self.listening_until).then_some(Obstacle::Listening))

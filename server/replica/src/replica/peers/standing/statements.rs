@@ -11,7 +11,7 @@ use raftkv_protocol::{
     PeerMessage, RejoinMessage, VersionMessage,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mutant;
+use raftkv_raft::simulation::planted;
 
 use super::{ALIVE, PATIENCE};
 use crate::replica::Input;
@@ -317,10 +317,9 @@ impl Sender {
 
     /// `None`: the identity has just left this address, so the statement may be older than the recorded one.
     fn record(&mut self, now: Time, mut said: Said) -> Option<()> {
+        planted!("later_message_hides_damaged_files" => self.showed_files_at = None);
         if said.cluster.is_none() && said.account.is_some() {
             self.showed_files_at = Some(now);
-        } else if mutant("later_message_hides_damaged_files") {
-            self.showed_files_at = None;
         }
         let has_left = |(identity, at)| identity == said.identity && now.since(at) < PATIENCE;
         self.is_doubtful = self.former.is_some_and(has_left);
