@@ -384,6 +384,14 @@ mod active {
         });
     }
 
+    /// Returns whether this thread forces rare behaviour, which only runs of the simulator do. Unstable.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn is_buggify_on() -> bool {
+        HAS_HOOKS && HOOKS.with_borrow(|hooks| hooks.buggify.is_some())
+    }
+
     /// Names in all calls of a `hook` (`mark` or `mutant`) in the sources below `folder`, except for tests.
     /// A use of `planted!` counts as a call of `mutant`.
     ///
@@ -415,7 +423,9 @@ mod active {
 }
 
 #[cfg(feature = "simulation")]
-pub use active::{buggify, mark, mutant, names_in_sources, set_buggify, set_mutant, take_marks};
+pub use active::{
+    buggify, is_buggify_on, mark, mutant, names_in_sources, set_buggify, set_mutant, take_marks,
+};
 
 /// Returns whether a planted bug is on: never in a product build.
 #[cfg(not(feature = "simulation"))]
@@ -435,5 +445,14 @@ pub const fn mark(_name: &'static str) {}
 #[inline(always)]
 #[must_use]
 pub const fn buggify(_name: &'static str) -> bool {
+    false
+}
+
+/// Returns whether this thread forces rare behaviour: never in a product build. Unstable.
+#[cfg(not(feature = "simulation"))]
+#[doc(hidden)]
+#[inline(always)]
+#[must_use]
+pub const fn is_buggify_on() -> bool {
     false
 }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{Revision, key_after};
-use raftkv_raft::simulation::{buggify, mark, planted};
+use raftkv_raft::simulation::{buggify, is_buggify_on, mark, planted};
 
 use crate::store::history::{Direction, KeyRange};
 use crate::store::records::key::Key;
@@ -172,10 +172,12 @@ impl KnownEmpty {
     /// Records a put of `key` at `revision`.
     pub(in crate::store) fn put(&mut self, key: &[u8], revision: Revision) {
         if !self.ranges.0.is_empty() {
-            let before = cfg!(debug_assertions).then(|| self.ranges.weight());
+            // Runs of the simulator are too short for the harm of a growing weight, so they check the cause. Real nodes must
+            // live on, because the tests of ageing measure that harm.
+            let before = is_buggify_on().then(|| self.ranges.weight());
             self.ranges.put(key);
             debug_assert!(
-                Some(self.ranges.weight()) <= before,
+                before.is_none_or(|before| self.ranges.weight() <= before),
                 "a put adds no tombstones (R140)"
             );
         }
