@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::bounds::LONGEST_DELAY;
 use super::{Aftermath, Column, Fault, Figures, Row};
 
 /// A difference of so many calls decides nothing.
@@ -88,6 +89,11 @@ impl Cell {
         // node with the wrong data, and not every client can resume its streams.
         if row.fault == Fault::Diverged {
             lost.remove(&Loss::EndedStreams);
+            // Without writes etcd has no events, so there is no delay to compare with, and the fixed bound applies.
+            let delay = self.compared.as_ref().and_then(|(ours, _)| ours.delay);
+            if delay.is_some_and(|delay| delay <= LONGEST_DELAY) {
+                lost.remove(&Loss::Delay);
+            }
         }
         // A client notices a frozen node only by its own time-out, which can be too late for its lock.
         let keeps_bounds = |seen: &Aftermath| {
@@ -181,6 +187,21 @@ mod tests {
         };
         assert_eq!(losses(&saving(5), &usual()), BTreeSet::new());
         assert_eq!(losses(&saving(6), &usual()), [Loss::Retries].into());
+    }
+
+    #[test]
+    fn events_have_a_fixed_bound_where_etcd_has_none() {
+        let losses_with = |fault, milliseconds| {
+            let late = |milliseconds| changed(|it| it.delay = Some(Duration::from_millis(milliseconds)));
+            let mut cell = cell(usual());
+            cell.compared = Some((late(milliseconds), late(0)));
+            let mut row = Row::all()[0];
+            row.fault = fault;
+            cell.losses(row)
+        };
+        assert_eq!(losses_with(Fault::Diverged, 1200), BTreeSet::new());
+        assert_eq!(losses_with(Fault::Diverged, 2100), [Loss::Delay].into());
+        assert_eq!(losses_with(Fault::Frozen, 1200), [Loss::Delay].into());
     }
 
     #[test]
