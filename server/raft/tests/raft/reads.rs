@@ -184,6 +184,23 @@ fn r109_a_read_index_below_the_own_commit_index_is_ignored() {
 }
 
 #[test]
+fn r109_a_read_index_at_a_committed_entry_of_an_older_term_is_ignored() {
+    let mut follower = Lone::new();
+    let log = Vec::from_iter((2..=3).map(|at| entry(id(at, 2), "put")));
+    follower.hear(2, 2, append(id(1, 1), 3, log));
+    follower.persist();
+    // The leader of term 3 is a rolled-back copy. It has committed entries of its own at the same indexes.
+    follower.hear(2, 3, append(id(1, 1), 1, Vec::new()));
+    follower.persist();
+    let answer = Message::ReadIndexReply {
+        id: request(read(&mut follower, 7)),
+        index: Some(index(3)),
+    };
+    follower.hear(2, 3, answer);
+    assert_eq!(follower.node.reads, []);
+}
+
+#[test]
 fn r69_forwarded_reads_are_dropped_with_their_leader() {
     let mut follower = Lone::new();
     follower.hear(2, 1, heartbeat(None, 1));
