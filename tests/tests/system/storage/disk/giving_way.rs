@@ -159,11 +159,9 @@ fn put_long_keys(cluster: &Cluster, prefix: &str, lease: &Value) -> Reply {
         .expect("an answer")
 }
 
-#[test]
-fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds() {
-    let Some((cluster, disk)) = node_with_defaults() else {
-        return;
-    };
+/// A node with 25 MB of keys, whose disk has too little room to delete them at once.
+fn node_with_long_keys() -> Option<(Cluster, SmallDisk)> {
+    let (cluster, disk) = node_with_defaults()?;
     for part in 0..25 {
         let prefix = format!("k/{part:02}/");
         eventually("a put", || {
@@ -174,8 +172,25 @@ fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds
     eventually("a full disk", || {
         cluster.node(0).metric("raftkv_disk_is_low") == Some(1.0)
     });
-    let refused = cluster.kvctl().run(&["delete", "--prefix", "k/"]);
-    assert!(refused.stderr.contains("narrower ranges"), "{refused:?}");
+    Some((cluster, disk))
+}
+
+#[test]
+fn a_delete_that_does_not_fit_on_the_disk_is_refused_and_a_narrower_one_succeeds() {
+    // A merge of tables holds 35 MiB until it ends, and no metric shows that one runs. If it ends after the other program
+    // has filled the disk, the delete does fit. Its keys are gone then, so the test needs a new node.
+    let mut nodes_left = 5;
+    let (cluster, disk) = loop {
+        let Some((cluster, disk)) = node_with_long_keys() else {
+            return;
+        };
+        let delete = cluster.kvctl().run(&["delete", "--prefix", "k/"]);
+        if delete.stderr.contains("narrower ranges") {
+            break (cluster, disk);
+        }
+        nodes_left -= 1;
+        assert!(delete.code == Some(0) && nodes_left > 0, "{delete:?}");
+    };
     for part in 0..5 {
         let prefix = format!("k/{part:02}/");
         eventually("room for the delete", || {
