@@ -114,12 +114,9 @@ impl FaultKind {
                 load.operations_per_second = load.operations_per_second.max(rng.u64(20..200));
             }
             // Half of these runs have disks that the nodes can fill themselves. The reserve is that of a small real volume.
-            FaultKind::LowSpace => {
-                if rng.bool() {
-                    let volume_bytes = log_uniform(rng, 512 << 10, 8 << 20);
-                    (plan.disk.volume_bytes, plan.store.reserve_bytes) =
-                        (Some(volume_bytes), volume_bytes / 8);
-                }
+            FaultKind::LowSpace if rng.bool() => {
+                let volume_bytes = log_uniform(rng, 512 << 10, 8 << 20);
+                (plan.disk.volume_bytes, plan.store.reserve_bytes) = (Some(volume_bytes), volume_bytes / 8);
             }
             // The other kinds occur at single moments; `draw` creates them.
             _ => {}
