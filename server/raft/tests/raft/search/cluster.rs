@@ -15,6 +15,10 @@ use super::member::{Input, Member, Packet, node_id, slot};
 /// Limit of the deviation of each clock, in millionths.
 pub(super) const DRIFT_PPM: u32 = 100_000;
 
+/// Number of configured election time-outs for which a timer may run: four where nodes are often late, one for the random
+/// part, and one that the other disks get after a slow vote.
+const MOST_TIMEOUTS: u32 = 6;
+
 const MILLION: u64 = 1_000_000;
 
 /// One direction between two nodes.
@@ -68,6 +72,8 @@ pub(super) struct Cluster {
     /// Time of each node's last step, on its own clock.
     ran_at: Vec<Time>,
     next_read: u64,
+    /// Limit of the time until a node's next deadline.
+    longest_timer: Duration,
 }
 
 impl Cluster {
@@ -90,6 +96,7 @@ impl Cluster {
                 .collect(),
             ran_at: vec![Time(0); size],
             next_read: 0,
+            longest_timer: config.election_timeout * MOST_TIMEOUTS,
             rng,
         }
     }
@@ -126,6 +133,7 @@ impl Cluster {
         self.history.observe(node_id(slot), &out);
         self.check_leases();
         self.check_matches(slot);
+        self.check_timer(slot);
         assert!(
             !self.members[slot].raft().is_behind(),
             "R99: n{slot} has lost nothing"
@@ -199,6 +207,15 @@ impl Cluster {
         self.input(slot, Input::Overslept(paused));
     }
 
+    /// Suspends all nodes, like a host that sleeps, and then tells each one how long it has not run.
+    pub(super) fn suspend(&mut self, pause: Duration) {
+        let began = Vec::from_iter((0..self.size()).map(|slot| self.clock(slot)));
+        self.now = self.now.after(pause);
+        for (slot, began) in began.into_iter().enumerate() {
+            self.input(slot, Input::Overslept(self.clock(slot).since(began)));
+        }
+    }
+
     /// Runs all timers and open links until `is_done`, but at most for `limit`. Returns whether it is done.
     pub(super) fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Cluster) -> bool) -> bool {
         let end = self.now.after(limit);
@@ -246,6 +263,16 @@ impl Cluster {
                 assert!(is_stored, "I9: {} does not store its match {matched}", peer.peer);
             }
         }
+    }
+
+    /// R7: whatever has happened before, a node that may campaign does so soon.
+    fn check_timer(&self, slot: usize) {
+        let deadline = self.members[slot].raft().next_deadline();
+        let left = deadline.since(self.clock(slot));
+        assert!(
+            deadline == Time::NEVER || left <= self.longest_timer,
+            "R7: n{slot} waits for {left:?}"
+        );
     }
 
     /// The deadline of a node without a leader that is about to be asked for a vote or pre-vote.

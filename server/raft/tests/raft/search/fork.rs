@@ -1,7 +1,8 @@
 //! All nodes but one return with older copies of their disks, and begin another history (R19, R109).
 //!
 //! The remaining node is the witness. Where it has committed an entry and the new leader has one of its own, the witness
-//! must neither acknowledge that entry, nor serve a read at it. All these nodes are copies, so the cluster is unaffected.
+//! must neither acknowledge that entry, nor serve a read at it. Nor may it serve a read below its own commit index, even if
+//! the new leader has the same term as the real one. All these nodes are copies, so the cluster is unaffected.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -46,7 +47,8 @@ impl Fork {
         let size = cluster.size();
         let witness = self.rng.usize(..size);
         let candidate = (witness + self.rng.usize(1..size.max(2))) % size;
-        // A server skips the terms that it may have forgotten (R109).
+        // A server that notices the rollback skips the terms that it may have forgotten (R109). A perfect copy uses them again.
+        let is_noticed = self.rng.bool();
         let terms = cluster.members.iter().map(|member| member.raft().term());
         let forgotten = terms.max().expect("a cluster has nodes");
         let mut now = Time(0);
@@ -54,7 +56,8 @@ impl Fork {
         for (slot, (member, disk)) in cluster.members.iter().zip(older).enumerate() {
             members.push(match slot == witness {
                 true => member.copy(self.rng.u64(..), now),
-                false => member.on_disk(disk.at_term(forgotten.0), self.rng.u64(..), now),
+                false if is_noticed => member.on_disk(disk.at_term(forgotten.0), self.rng.u64(..), now),
+                false => member.on_disk(disk, self.rng.u64(..), now),
             });
         }
         let committed = members[witness].raft().commit();
@@ -88,6 +91,10 @@ impl Fork {
                     assert!(
                         !members[candidate].disk().id_at(index).is_some_and(is_foreign),
                         "R109: n{node} reads at entry {index} of another history"
+                    );
+                    assert!(
+                        index >= committed,
+                        "R109: n{node} reads at entry {index}, but has committed {committed}"
                     );
                 }
             }

@@ -25,13 +25,14 @@ type Move = fn(&mut Adversary);
 
 /// Each move with its usual weight. A run changes the weights and leaves some moves out, because all faults at
 /// once hide the bugs that need many steps of one kind.
-const WEIGHTS: [(Move, usize); 24] = [
+const WEIGHTS: [(Move, usize); 25] = [
     (Adversary::read, 6),
     (Adversary::read_everywhere, 3),
     (Adversary::write, 8),
     (Adversary::heartbeat, 8),
     (Adversary::time_out, 3),
     (Adversary::wait, 1),
+    (Adversary::suspend, 1),
     (Adversary::tick_overdue, 2),
     (Adversary::coup, 5),
     (Adversary::partition, 3),
@@ -307,6 +308,11 @@ impl Adversary {
     fn wait(&mut self) {
         let limit = Duration::from_millis(self.rng().u64(..500));
         self.cluster.run_until(limit, |_| false);
+    }
+
+    fn suspend(&mut self) {
+        let pause = Duration::from_millis(self.rng().u64(..5_000));
+        self.cluster.suspend(pause);
     }
 
     /// Runs the timers of the followers whose deadline has passed, so that hardly any time passes.
