@@ -14,7 +14,7 @@ fn path(cluster: &Cluster, name: &str) -> String {
 }
 
 #[test]
-fn backups_and_changes_of_the_members_are_refused_with_the_endpoints_of_each_cluster() {
+fn backups_and_changes_of_the_cluster_are_refused_with_the_endpoints_of_each_cluster() {
     let (other, own) = (start_nodes(3), start_nodes(2));
     let (kvctl, file, archive) = (mixed(&other, &own), path(&own, "backup"), path(&own, "archive"));
     for command in [
@@ -22,6 +22,7 @@ fn backups_and_changes_of_the_members_are_refused_with_the_endpoints_of_each_clu
         &["member", "remove", "n1"],
         &["member", "set", "n1"],
         &["member", "transfer-leader"],
+        &["cluster-version", "raise"],
         &["archive", "run", &archive, "--force"],
     ] {
         let refused = kvctl.run(command);

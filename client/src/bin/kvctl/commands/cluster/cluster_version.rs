@@ -38,6 +38,7 @@ impl ClusterVersionArguments {
 }
 
 async fn raise(options: &Options) -> Result<Outcome, Trouble> {
+    options.require_one_cluster().await?;
     let version = options.client()?.raise_cluster_version().await?;
     output::write_change(&match options.output {
         Format::Text | Format::Table => format!("cluster version {version}\n").into_bytes(),
