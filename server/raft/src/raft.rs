@@ -253,7 +253,8 @@ impl Raft {
     pub fn campaign_first(&mut self, now: Time) {
         let has_nobody_led = self.last().index == Index::FIRST && self.leader().is_none();
         if has_nobody_led && matches!(self.role, Role::Follower(_) | Role::PreCandidate(_)) {
-            self.shared.election_deadline = now;
+            // An overdue deadline stays, because the time of a slow vote will still be added to it.
+            self.shared.election_deadline = self.shared.election_deadline.min(now);
         }
     }
 

@@ -476,6 +476,25 @@ fn r07_a_pause_during_the_write_of_a_vote_does_not_delay_the_next_election() {
 }
 
 #[test]
+fn r07_a_call_for_the_first_campaign_does_not_postpone_it() {
+    let deadline_after_a_slow_vote = |is_called: bool| {
+        let mut node = Lone::new();
+        node.hear(2, 2, vote_request(id(1, 1)));
+        node.wait(10_000);
+        let now = node.now;
+        if is_called {
+            node.raft().campaign_first(now);
+        }
+        node.persist();
+        node.raft().next_deadline()
+    };
+    assert_eq!(
+        deadline_after_a_slow_vote(true),
+        deadline_after_a_slow_vote(false)
+    );
+}
+
+#[test]
 fn a_needless_election_after_other_delays_makes_more_patient() {
     let mut node = Lone::new();
     node.hear(2, 1, heartbeat(None, 1));
