@@ -831,6 +831,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a switch never ends, because its leader hands over to a node that the outgoing voters cannot elect (R66)",
     ),
     (
+        "unheard_voter_taken_for_dead",
+        "a new leader refuses the removal of the old one, because a distant voter has not answered yet (R64)",
+    ),
+    (
         "voters_changed_without_a_probe",
         "a change is accepted although its quorum needs a voter that has just stopped storing (R64)",
     ),

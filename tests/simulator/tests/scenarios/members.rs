@@ -276,6 +276,22 @@ fn leader_that_is_removed_hands_over_first() {
     }
 }
 
+/// The successor commits its first entry with the old leader, before the distant voter has answered it.
+#[test]
+fn r64_a_leader_is_removed_although_its_successor_has_not_heard_a_distant_voter_yet() {
+    for offset in 1..=2 {
+        let mut cluster = three_and(Vec::new(), 214);
+        let leader = cluster.leader().unwrap();
+        let distant = (leader + offset) % 3;
+        let is_far = |from, to| from == distant || to == distant;
+        cluster.set_delays(|from, to| Duration::from_millis(if is_far(from, to) { 40 } else { 1 }));
+        cluster.run_for(Duration::from_secs(1));
+        let removed = cluster.call(leader, remove(name(leader + 1)));
+        assert_eq!(code(&removed), None, "{:?}", removed.outcome);
+        assert_eq!(voters(&cluster).len(), 2);
+    }
+}
+
 #[test]
 fn lost_disk_is_replaced_under_the_same_name_and_address() {
     for seed in 0..5 {

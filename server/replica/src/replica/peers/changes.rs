@@ -19,7 +19,7 @@ use raftkv_protocol::{
     Address, Answer, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request, Response,
     RosterChange, RosterError, RosterRequest, Urls,
 };
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, ChangeError, Index, RoleName, Time};
 
 use super::ForLeader;
@@ -97,6 +97,11 @@ pub(in crate::replica) fn deadline(hop: Hop, deadline: Time) -> Time {
         Hop::First => deadline,
         Hop::Last => Time(deadline.0.saturating_sub(margin_us)),
     }
+}
+
+/// Time for which a change waits for a live majority. A leader that has just taken over has not heard all voters yet.
+pub(super) fn majority_wait(core: &Core) -> Duration {
+    Duration::from_millis(500).max(core.config.raft.election_timeout / 2)
 }
 
 /// Progress of a request.
@@ -359,6 +364,12 @@ impl Peers {
             Ok(()) => {
                 mark("change of members proposed");
                 change.stage = Stage::Proposed(step.subject);
+                Look::Waits
+            }
+            Err(NotProposed::Raft(ChangeError::QuorumNotAlive { .. }))
+                if now.since(change.since) < majority_wait(core)
+                    && !mutant("unheard_voter_taken_for_dead") =>
+            {
                 Look::Waits
             }
             Err(error) => refused_or_later(&error),

@@ -10,9 +10,8 @@ use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 
 use super::Peers;
 use super::change_steps::named;
-use super::changes::{Look, PendingChange, Stage, refused_or_later};
+use super::changes::{Look, PendingChange, Stage, majority_wait, refused_or_later};
 use super::proposals::NotProposed;
-use super::roster_changes::majority_wait;
 use crate::membership::{Membership, Preference};
 use crate::replica::peers::standing::TELL_INTERVAL;
 use crate::replica::shared::core::Core;

@@ -6,8 +6,6 @@
 //! ```
 //! Promotion and removal take the same steps, with the same checks, as the requests by name.
 
-use std::time::Duration;
-
 use raftkv_protocol::{
     Address, ClusterVersion, MAX_RESERVATIONS, Member, MemberId, Promotion, Reservation, RosterChange,
     RosterError, address_in_url, are_peer_urls, urls_contain,
@@ -15,15 +13,10 @@ use raftkv_protocol::{
 use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 
 use super::Peers;
-use super::changes::{Look, PendingChange, Stage, refused_or_later};
+use super::changes::{Look, PendingChange, Stage, majority_wait, refused_or_later};
 use super::proposals::NotProposed;
 use crate::membership::{Membership, Roster};
 use crate::replica::shared::core::Core;
-
-/// Time for which a change waits for a live majority. A leader that has just taken over has not heard all voters yet.
-pub(super) fn majority_wait(core: &Core) -> Duration {
-    Duration::from_millis(500).max(core.config.raft.election_timeout / 2)
-}
 
 /// The next step of a request.
 enum Step {
