@@ -1,5 +1,6 @@
 //! The end of each random run (I20): without faults, the group works again, whatever state the adversary has left.
-//! It then meets one more fault. Unlike the faults before, this one is alone and lasts, so the group must cope with it in time.
+//! It then meets three more faults, and recovers between them. Unlike the faults before, each is alone and lasts, so the
+//! group must cope with it in time.
 
 use std::time::Duration;
 
@@ -17,11 +18,12 @@ type LastFault = fn(&mut Cluster, usize, &Config);
 const LAST_FAULTS: [LastFault; 3] = [isolate_leader, isolate_successor, hang_disk_in_an_election];
 
 /// # Panics
-/// When the group does not recover, or does not cope with one more fault.
+/// When the group does not recover, or does not cope with one of the last faults.
 pub(super) fn check(cluster: &mut Cluster, config: &Config) {
-    let leader = recover(cluster, config);
-    let chosen = cluster.rng.usize(..LAST_FAULTS.len());
-    LAST_FAULTS[chosen](cluster, leader, config);
+    for fault in LAST_FAULTS {
+        let leader = recover(cluster, config);
+        fault(cluster, leader, config);
+    }
 }
 
 /// Ends all faults, and returns the leader once the group serves again.

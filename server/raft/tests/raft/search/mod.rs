@@ -8,7 +8,7 @@
 //! cluster.rs     its nodes, clocks and links, and the oracle for leader leases
 //! older_disks.rs nodes that return with an older copy of their disk
 //! fork.rs        all nodes but one return with older copies
-//! liveness.rs    the recovery at the end of a run, and one last fault
+//! liveness.rs    the recovery at the end of a run, and three last faults
 //! exhaustive.rs  the exhaustive search
 //! scenarios.rs   its scenarios
 //! strength.rs    tests that both searches find planted bugs
