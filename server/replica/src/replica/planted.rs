@@ -835,6 +835,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a new leader refuses the removal of the old one, because a distant voter has not answered yet (R64)",
     ),
     (
+        "wait_for_voters_begins_before_the_election",
+        "a new leader refuses a removal at once, because the request has waited for the election (R64)",
+    ),
+    (
         "voters_changed_without_a_probe",
         "a change is accepted although its quorum needs a voter that has just stopped storing (R64)",
     ),

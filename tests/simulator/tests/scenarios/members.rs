@@ -276,19 +276,40 @@ fn leader_that_is_removed_hands_over_first() {
     }
 }
 
+/// Gives one machine a round trip of 80 ms to the others, which stay close together.
+fn move_away(cluster: &mut Cluster, distant: usize) {
+    let is_far = |from, to| from == distant || to == distant;
+    cluster.set_delays(|from, to| Duration::from_millis(if is_far(from, to) { 40 } else { 1 }));
+    cluster.run_for(Duration::from_secs(1));
+}
+
 /// The successor commits its first entry with the old leader, before the distant voter has answered it.
 #[test]
 fn r64_a_leader_is_removed_although_its_successor_has_not_heard_a_distant_voter_yet() {
     for offset in 1..=2 {
         let mut cluster = three_and(Vec::new(), 214);
         let leader = cluster.leader().unwrap();
-        let distant = (leader + offset) % 3;
-        let is_far = |from, to| from == distant || to == distant;
-        cluster.set_delays(|from, to| Duration::from_millis(if is_far(from, to) { 40 } else { 1 }));
-        cluster.run_for(Duration::from_secs(1));
+        move_away(&mut cluster, (leader + offset) % 3);
         let removed = cluster.call(leader, remove(name(leader + 1)));
         assert_eq!(code(&removed), None, "{:?}", removed.outcome);
         assert_eq!(voters(&cluster).len(), 2);
+    }
+}
+
+/// The request is older than the wait for the voters when its node becomes the leader.
+#[test]
+fn r64_a_removal_that_has_waited_for_an_election_also_waits_for_a_distant_voter() {
+    for seed in 0..8 {
+        let mut cluster = three_and(Vec::new(), 215 + seed);
+        move_away(&mut cluster, 2);
+        cluster.set_apart(&[[0, 1], [0, 2], [1, 2]]);
+        cluster.run_for(Duration::from_secs(2));
+        let removal = cluster.ask_patiently(0, remove(name(2)), Duration::from_secs(10));
+        cluster.run_for(Duration::from_secs(1));
+        cluster.set_apart(&[]);
+        let removed = cluster.wait(removal);
+        assert_eq!(code(&removed), None, "{:?}", removed.outcome);
+        assert_eq!(members(&removed).len(), 2);
     }
 }
 

@@ -19,7 +19,7 @@ use raftkv_protocol::{
     Address, Answer, ErrorCode, Introduction, MemberCommand, NodeId, NodeName, Request, Response,
     RosterChange, RosterError, RosterRequest, Urls,
 };
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{self as raft, ChangeError, Index, RoleName, Time};
 
 use super::ForLeader;
@@ -88,6 +88,21 @@ pub(in crate::replica) struct PendingChange {
     /// Time of the arrival at this node.
     pub(super) since: Time,
     pub(super) stage: Stage,
+    /// The term in which the request has begun to wait for silent voters, and the time.
+    pub(super) unheard_since: Option<(raft::Term, Time)>,
+}
+
+impl PendingChange {
+    /// Returns whether the request, which lacks the answers of some voters, still waits for them. A leader hears its voters anew in
+    /// each term, so the time that the request has spent before the election does not count.
+    pub(super) fn waits_for_voters(&mut self, core: &Core, now: Time) -> bool {
+        planted!("unheard_voter_taken_for_dead" => return false);
+        let term = core.raft.term();
+        self.unheard_since.take_if(|(of, _)| *of != term);
+        let (_, since) = *self.unheard_since.get_or_insert((term, now));
+        planted!("wait_for_voters_begins_before_the_election" => let since = self.since);
+        now.since(since) < majority_wait(core)
+    }
 }
 
 /// Time at which the answer to a request must be sent.
@@ -367,8 +382,7 @@ impl Peers {
                 Look::Waits
             }
             Err(NotProposed::Raft(ChangeError::QuorumNotAlive { .. }))
-                if now.since(change.since) < majority_wait(core)
-                    && !mutant("unheard_voter_taken_for_dead") =>
+                if change.waits_for_voters(core, now) =>
             {
                 Look::Waits
             }

@@ -109,6 +109,7 @@ impl Peers {
             command,
             since: now,
             stage: Stage::Fresh,
+            unheard_since: None,
         });
     }
 

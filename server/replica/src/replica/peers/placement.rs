@@ -105,7 +105,7 @@ impl Peers {
                 Look::Waits
             }
             Err(NotProposed::Raft(ChangeError::NotCaughtUp { .. } | ChangeError::QuorumNotAlive { .. }))
-                if now.since(pending.since) < majority_wait(core) =>
+                if pending.waits_for_voters(core, now) =>
             {
                 Look::Waits
             }

@@ -13,7 +13,7 @@ use raftkv_protocol::{
 use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 
 use super::Peers;
-use super::changes::{Look, PendingChange, Stage, majority_wait, refused_or_later};
+use super::changes::{Look, PendingChange, Stage, refused_or_later};
 use super::proposals::NotProposed;
 use crate::membership::{Membership, Roster};
 use crate::replica::shared::core::Core;
@@ -65,7 +65,7 @@ impl Peers {
                 Look::Declined(RosterError::NotCaughtUp)
             }
             Err(NotProposed::Raft(ChangeError::QuorumNotAlive { .. }))
-                if now.since(pending.since) < majority_wait(core) =>
+                if pending.waits_for_voters(core, now) =>
             {
                 Look::Waits
             }
