@@ -187,6 +187,24 @@ async fn completions_are_printed_for_a_shell() {
 }
 
 #[tokio::test]
+async fn a_renewal_in_the_wrong_directory_warns_of_its_new_authority() {
+    let place = tempfile::tempdir().unwrap();
+    let directory = place.path().to_str().unwrap();
+    let line = [
+        "certificate",
+        "client",
+        "root",
+        "--renew",
+        "--directory",
+        directory,
+    ];
+    let output = kvctl("127.0.0.1:1", &line).await;
+    let said = String::from_utf8(output.stderr).unwrap();
+    assert_eq!(output.status.code(), Some(0), "{said}");
+    assert!(said.contains("signed by a new authority"), "{said}");
+}
+
+#[tokio::test]
 async fn certificates_are_made_kept_and_renewed() {
     let place = tempfile::tempdir().unwrap();
     let directory = place.path().join("certificates");
@@ -222,7 +240,7 @@ async fn certificates_are_made_kept_and_renewed() {
     assert!(said.contains("--renew"), "{said}");
     assert_eq!(read("node1.pem"), first);
     let (code, _, said) = certificate(&[&node[..], &["--renew"]].concat()).await;
-    assert_eq!(code, Some(0), "{said}");
+    assert_eq!((code, said.as_str()), (Some(0), ""));
     assert_ne!(read("node1.pem"), first);
     assert_eq!(read("ca.pem"), authority);
 

@@ -105,11 +105,18 @@ impl CertificateArguments {
             path: directory.clone(),
             source,
         })?;
+        let ca = Files::of(directory, AUTHORITY).certificate;
+        if place.renew && !ca.exists() {
+            eprintln!(
+                "kvctl: warning: {} does not exist, so this certificate is signed by a new authority, which no \
+                 running node or client trusts. To renew one, name the directory of its authority with --directory",
+                ca.display()
+            );
+        }
         let authority = authority(directory)?;
         let lifetime = Duration::from_secs(u64::from(place.days) * 86_400);
         files.write(&authority.issue(name, &holder, lifetime)?)?;
         let (certificate, key) = (files.certificate.display(), files.key.display());
-        let ca = Files::of(directory, AUTHORITY).certificate;
         output::write_change(&match options.output {
             Format::Text | Format::Table => format!(
                 "--tls-ca {} --tls-cert {certificate} --tls-key {key}\n",
