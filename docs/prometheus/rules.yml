@@ -183,6 +183,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses TLS handshakes: clients with an expired or foreign certificate, mostly. Its log names one a minute."
 
+      - alert: RaftkvCertificateReloadFailed
+        expr: raftkv_tls_reload_failed > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} can not use its changed certificate files: newly revoked certificates still work, and its next start fails. Its log names the error."
+
       - alert: RaftkvAccessReloadFailed
         expr: raftkv_access_reload_failed > 0
         for: 1m

@@ -155,6 +155,12 @@ tests:
       - {expr: *HandshakesRefused, eval_time: 5m, exp_samples: [{value: 1}]}
   - interval: 1m
     input_series:
+      - {series: 'raftkv_tls_reload_failed{job="raftkv"}', values: '0 1x9'}
+    promql_expr_test:
+      - {expr: &CertificateReloadFailed 'count(ALERTS{alertname="RaftkvCertificateReloadFailed",alertstate="firing"})', eval_time: 0m, exp_samples: []}
+      - {expr: *CertificateReloadFailed, eval_time: 5m, exp_samples: [{value: 1}]}
+  - interval: 1m
+    input_series:
       - {series: 'raftkv_access_reload_failed{job="raftkv"}', values: '0 1x9'}
     promql_expr_test:
       - {expr: &AccessReloadFailed 'count(ALERTS{alertname="RaftkvAccessReloadFailed",alertstate="firing"})', eval_time: 0m, exp_samples: []}

@@ -485,6 +485,11 @@ impl Writer<'_> {
              certificates.",
             tls.refused,
         )?;
+        self.gauge(
+            "raftkv_tls_reload_failed",
+            "1 while the certificate files are invalid or unreadable, and their previous content is in force.",
+            u32::from(tls.reload_failed),
+        )?;
         self.time(
             "raftkv_certificate_expires_timestamp_seconds",
             "Expiry of this node's certificate or of an intermediate one, whichever is first, in seconds \

@@ -83,6 +83,8 @@ pub(crate) struct TlsStatistics {
     pub(crate) certificate_expires: SystemTime,
     /// Number of failed handshakes.
     pub(crate) refused: u64,
+    /// The changed files are invalid, so their previous content is still in force.
+    pub(crate) reload_failed: bool,
 }
 
 /// Size of the LSM store and of history.

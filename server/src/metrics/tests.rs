@@ -161,6 +161,7 @@ fn http() -> HttpStatistics {
         tls: Some(TlsStatistics {
             certificate_expires: SystemTime::UNIX_EPOCH + Duration::from_secs(1_800_000_000),
             refused: 20,
+            reload_failed: true,
         }),
         access: Some(crate::access::Problems::default()),
         rate_limits: 2,
@@ -237,6 +238,7 @@ fn a_leader_reports_what_it_is() {
         r#"raftkv_preferred_leader{member="node1"} 1"#,
         "raftkv_backups_total{result=\"incomplete\"} 0",
         "raftkv_tls_handshakes_refused_total 20",
+        "raftkv_tls_reload_failed 1",
         "raftkv_base_waiting_tables 2",
         "raftkv_base_tombstones 21",
         "raftkv_base_index_bytes 22",

@@ -22,6 +22,9 @@ const MAX_KNOWN_PEERS: usize = 256;
 const FILE_IGNORED: &str =
     "the file of --access is ignored, because authentication is enabled: remove the flag at the next restart";
 
+const CERTIFICATES_INVALID: &str = "the changed certificate files can not be used, so the previous ones remain in force, \
+    new revocations have no effect, and the next start fails: see the log of the node";
+
 const PORT_UNPROTECTED: &str = "authentication is enabled without TLS: passwords are not encrypted, and whoever \
     reaches the native port can pose as a node; set --tls-cert, --tls-key and --tls-ca, or let only nodes reach that port";
 
@@ -123,6 +126,9 @@ impl NodeContext {
             Some(_) if has_users => info.warnings.push(FILE_IGNORED.to_owned()),
             Some(file) => info.warnings.extend(file.warnings()),
             None => {}
+        }
+        if self.ports.statistics().is_some_and(|tls| tls.reload_failed) {
+            info.warnings.push(CERTIFICATES_INVALID.to_owned());
         }
         let expiring = self.users.expiring(self.access.as_deref());
         info.warnings.extend(expiring.map(|tokens| tokens.to_string()));

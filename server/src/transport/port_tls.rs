@@ -130,6 +130,7 @@ impl PortTls {
             .reduce(|one, other| TlsStatistics {
                 certificate_expires: one.certificate_expires.min(other.certificate_expires),
                 refused: one.refused + other.refused,
+                reload_failed: one.reload_failed || other.reload_failed,
             })
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -43,6 +43,8 @@ pub(crate) struct Tls {
     users: Arc<Users>,
     /// Signals that the files were read again.
     renewals: watch::Sender<()>,
+    /// The last change of the files is invalid, and not in force.
+    reload_failed: AtomicBool,
     warned_at: Mutex<Option<Instant>>,
     refused: AtomicU64,
     /// Time of the last log line about a failed handshake.
@@ -73,6 +75,7 @@ impl Tls {
             access,
             users,
             renewals: watch::Sender::new(()),
+            reload_failed: AtomicBool::new(false),
             warned_at: Mutex::default(),
             refused: AtomicU64::new(0),
             refusal_logged: Mutex::default(),
@@ -111,13 +114,18 @@ impl Tls {
         match self.node.look() {
             Reload::Same => {}
             Reload::Renewed => {
+                self.reload_failed.store(false, Ordering::Relaxed);
                 tracing::info!("certificate files reloaded");
                 self.renewals.send_replace(());
             }
-            Reload::Failed(error) => tracing::error!(
-                %error,
-                "failed to reload the certificate files: new connections use the previous ones"
-            ),
+            Reload::Failed(error) => {
+                self.reload_failed.store(true, Ordering::Relaxed);
+                tracing::error!(
+                    %error,
+                    "failed to reload the certificate files: new connections use the previous ones. Until the \
+                     files are corrected, new revocations have no effect, and the next start fails"
+                );
+            }
         }
     }
 
@@ -197,6 +205,7 @@ impl Tls {
         TlsStatistics {
             certificate_expires: self.node.expires(),
             refused: self.refused.load(Ordering::Relaxed),
+            reload_failed: self.reload_failed.load(Ordering::Relaxed),
         }
     }
 

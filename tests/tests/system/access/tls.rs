@@ -185,6 +185,39 @@ fn a_node_serves_while_its_certificate_can_not_be_read() {
 }
 
 #[test]
+fn a_failed_reload_of_the_certificate_shows_in_status_and_metrics_until_it_is_fixed() {
+    let (cluster, certificates) = start(1, &[]);
+    let get = |path: &str| {
+        let request = format!("GET {path}");
+        let answer = certificates.https(Some("client"), cluster.node(0).http_port(), &request, "");
+        answer.expect("an answer").1
+    };
+    let assert_shown = |has_failed: bool| {
+        let metric = format!("\nraftkv_tls_reload_failed {}\n", u8::from(has_failed));
+        wait_for(&metric, Deadline::seconds(GENEROUS), || {
+            get("/metrics")
+                .contains(&metric)
+                .then_some(())
+                .ok_or("it is missing")
+        });
+        let status = get("/status");
+        let warns = status.contains("the changed certificate files can not be used");
+        assert_eq!(warns, has_failed, "{status}");
+    };
+    let install = |extension: &str| {
+        let [new, old] = ["new", "node"].map(|name| certificates.path(&format!("{name}.{extension}")));
+        std::fs::rename(new, old).expect("moved");
+    };
+    assert_shown(false);
+    certificates.issue(&["node", "new", "--host", "127.0.0.1"]);
+    // The operator forgets the key.
+    install("pem");
+    assert_shown(true);
+    install("key");
+    assert_shown(false);
+}
+
+#[test]
 fn probes_and_monitoring_need_no_certificate_where_they_have_a_port_of_their_own() {
     let ports = PortBlock::take().expect("free ports");
     let address = format!("127.0.0.1:{}", ports.port(0));
