@@ -1,12 +1,18 @@
 //! `kvctl certificate`
 
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use raftkv_tls::mint::{Authority, Holder, Minted};
 use serde_json::json;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+use x509_cert::der::Decode;
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
 
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
@@ -115,7 +121,9 @@ impl CertificateArguments {
         }
         let authority = authority(directory)?;
         let lifetime = Duration::from_secs(u64::from(place.days) * 86_400);
+        let former_hosts = hosts_of(&files.certificate).unwrap_or_default();
         files.write(&authority.issue(name, &holder, lifetime)?)?;
+        warn_of_dropped_hosts(former_hosts, &files.certificate);
         let (certificate, key) = (files.certificate.display(), files.key.display());
         output::write_change(&match options.output {
             Format::Text | Format::Table => format!(
@@ -132,6 +140,36 @@ impl CertificateArguments {
         })?;
         Ok(Outcome::Done)
     }
+}
+
+/// Warns if the renewed certificate lacks a host of the one that it has replaced.
+fn warn_of_dropped_hosts(mut former_hosts: Vec<String>, certificate: &Path) {
+    let hosts = hosts_of(certificate).unwrap_or_default();
+    former_hosts.retain(|host| !hosts.contains(host));
+    if !former_hosts.is_empty() {
+        eprintln!(
+            "kvctl: warning: {} no longer covers {}, so clients and nodes that connect there will refuse it. \
+             To keep these hosts, renew it again and add them to --host",
+            certificate.display(),
+            former_hosts.join(",")
+        );
+    }
+}
+
+/// The host names and IP addresses in a certificate file; `None`: it has none, or cannot be read.
+fn hosts_of(path: &Path) -> Option<Vec<String>> {
+    let certificate = x509_cert::Certificate::from_der(&CertificateDer::from_pem_file(path).ok()?).ok()?;
+    let (_, SubjectAltName(names)) = certificate.tbs_certificate().get_extension().ok()??;
+    let host = |name: &GeneralName| match name {
+        GeneralName::DnsName(name) => Some(name.as_str().to_ascii_lowercase()),
+        GeneralName::IpAddress(octets) => {
+            let v4 = <[u8; 4]>::try_from(octets.as_bytes()).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(octets.as_bytes()).map(IpAddr::from);
+            Some(v4.or(v6).ok()?.to_string())
+        }
+        _ => None,
+    };
+    Some(names.iter().filter_map(host).collect())
 }
 
 fn revoke(options: &Options, name: &str, directory: &Path) -> Result<Outcome, Trouble> {
@@ -182,7 +220,17 @@ fn authority(directory: &Path) -> Result<Authority, Trouble> {
     // A list without its authority's certificate is obsolete: the new authority did not sign it.
     let has_list = files.certificate.exists() && list.exists();
     let authority = match (files.certificate.exists(), files.key.exists()) {
-        (true, true) => Authority::open(&files.read()?)?,
+        (true, true) => {
+            let authority = Authority::open(&files.read()?)?;
+            if !has_list {
+                eprintln!(
+                    "kvctl: warning: {} was missing, so a new list begins, without any earlier revocation. If you have \
+                     revoked certificates before, copy the list back from a node, and then repeat any new revocation",
+                    list.display()
+                );
+            }
+            authority
+        }
         (true, false) => {
             return Err(Trouble::NoAuthorityKey {
                 key: files.key,
