@@ -1,5 +1,6 @@
 //! Execution of the steps of the schedule.
 
+use raftkv_core::store::history::store_of;
 use raftkv_raft::simulation::mark;
 
 use super::clients::Reply;
@@ -511,7 +512,12 @@ impl Machine {
 /// Flips a bit of a non-zero byte: most of a log's files are zeros that are never read.
 fn flip_written_bit(machine: &mut Machine) -> Option<String> {
     let image = machine.disk.durable_image();
-    let written = image.files.iter().flat_map(|(name, bytes)| {
+    // A snapshot copies the history files that it has verified without another check (docs/operations/repair.md).
+    let process = machine.process.as_ref();
+    let is_sending = process.is_some_and(|process| process.snapshots.is_sending());
+    let files = image.files.iter();
+    let files = files.filter(|(name, _)| !is_sending || store_of(name).is_none());
+    let written = files.flat_map(|(name, bytes)| {
         let places = bytes.iter().enumerate().filter(|(_, byte)| **byte != 0);
         places.map(move |(offset, _)| (name, offset))
     });
