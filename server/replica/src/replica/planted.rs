@@ -269,6 +269,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a read is confirmed by a request that left before it arrived (R68)",
     ),
     (
+        "refusal_of_a_former_leader_passed_on",
+        "a follower passes on the refusal of a leader in quarantine, instead of waiting for the next leader (R160)",
+    ),
+    (
         "forwarded_write_retried_after_lost",
         "a write whose forwarding connection broke is sent again (R76)",
     ),

@@ -52,8 +52,8 @@ fn d10_a_leader_that_differs_hands_over_and_stops_serving() {
     check_the_odd_one(true);
 }
 
-#[test]
-fn a_quarantined_leader_that_nobody_can_follow_rests_between_its_attempts() {
+/// Returns a cluster whose leader has just gone into quarantine, and that leader.
+fn with_quarantined_leader() -> (Cluster, usize) {
     let mut cluster = Cluster::ready(3);
     write_many(&mut cluster, &[0, 1, 2], 20);
     let odd = cluster.leader().expect("a leader");
@@ -65,6 +65,24 @@ fn a_quarantined_leader_that_nobody_can_follow_rests_between_its_attempts() {
             cluster.answer(token).is_some() || !quarantined(cluster).is_empty()
         });
     }
+    (cluster, odd)
+}
+
+#[test]
+fn a_write_that_reaches_a_leader_in_quarantine_waits_for_the_next_one() {
+    let (mut cluster, odd) = with_quarantined_leader();
+    let followers = [(odd + 1) % 3, (odd + 2) % 3];
+    let tokens = followers.map(|follower| cluster.ask(follower, put("once", "v")));
+    for token in tokens {
+        assert_eq!(code(&cluster.wait(token)), None);
+    }
+    let read = cluster.call(followers[0], get("once", Consistency::Linearizable));
+    assert_eq!(found(&read).expect("there").version, 2, "once for each follower");
+}
+
+#[test]
+fn a_quarantined_leader_that_nobody_can_follow_rests_between_its_attempts() {
+    let (mut cluster, odd) = with_quarantined_leader();
     for other in [(odd + 1) % 3, (odd + 2) % 3] {
         cluster.kill(other);
     }

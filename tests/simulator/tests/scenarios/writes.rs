@@ -265,6 +265,18 @@ fn forwarded_write_lost_on_the_way_is_unknown_and_never_sent_again() {
 }
 
 #[test]
+fn a_write_that_reaches_a_wiped_leader_waits_for_the_next_one() {
+    let mut cluster = Cluster::ready(9);
+    let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
+    cluster.kill(leader);
+    cluster.wipe(leader);
+    cluster.start(leader);
+    assert_eq!(code(&cluster.call(follower, put("k", "v"))), None);
+    let read = cluster.call(follower, get("k", Consistency::Linearizable));
+    assert_eq!(found(&read).unwrap().version, 1);
+}
+
+#[test]
 fn transaction_that_only_reads_leaves_nothing_in_doubt() {
     let look = || {
         let get = Op::Get {

@@ -305,8 +305,15 @@ fn is_urgent(response: &Response) -> bool {
     }
 }
 
-/// Returns whether nothing was proposed and another node may accept the request.
+/// Returns whether the request has had no effect, and another node may accept it. Such a refusal describes the node that gave
+/// it. A client that read "replace this node" in the answer of a healthy follower would replace the wrong one.
 fn is_not_leader(response: &Response) -> bool {
-    let is_passed_over = |code| matches!(code, ErrorCode::NotLeader | ErrorCode::NotServing);
+    let is_passed_over = |code| {
+        planted!("refusal_of_a_former_leader_passed_on" if code == ErrorCode::NoLeader => return false);
+        matches!(
+            code,
+            ErrorCode::NotLeader | ErrorCode::NotServing | ErrorCode::NoLeader
+        )
+    };
     matches!(&response.outcome, Err(failure) if is_passed_over(failure.code) && Reason::of(failure) != Some(Reason::OutdatedRights))
 }
