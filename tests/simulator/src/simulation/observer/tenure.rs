@@ -110,7 +110,10 @@ impl Observer {
         let moment = self.moment_of(entry, seen_us);
         self.model.apply(entry, moment);
         self.check_trim(entry);
-        self.check_copies(id);
+        // A follower sends a transaction that only reads to the next leader, if the former one has not seen its result.
+        if !only_reads(entry) {
+            self.check_copies(id);
+        }
         self.check_ended();
     }
 
@@ -278,6 +281,11 @@ impl Observer {
         }
         self.shown_revision = self.shown_revision.max(at);
     }
+}
+
+fn only_reads(entry: &Entry) -> bool {
+    entry.kind == EntryKind::Command
+        && matches!(decode_command(&entry.payload), Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) if txn.only_reads())
 }
 
 fn is_lease(reported: &LeaseState, ttl_ms: u64, keys: &[Bytes]) -> bool {
