@@ -65,6 +65,10 @@ pub const WAITING: &[(&str, &str)] = &[
         "the loss of all members of the older cluster, which is rare; the tests of the replica cover it",
     ),
     (
+        "forwarded write answered by another cluster",
+        "the leader of another cluster at our leader's address: not reached in 10000 seeds; a scenario covers it",
+    ),
+    (
         "scrub asked for",
         "operators who request a scrub; the tests of the replica cover it",
     ),

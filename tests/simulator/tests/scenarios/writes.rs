@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, Command, Consistency, ErrorCode, KeySpan, Keys, Op, Request, Revision, Shape, Txn, WatchRequest,
-    WatchStart,
+    Answer, ClusterId, Command, Consistency, ErrorCode, KeySpan, Keys, Op, Request, Revision, Shape, Txn,
+    WatchRequest, WatchStart,
 };
 use raftkv_raft::Transition;
 
 use super::steps::{Cluster, Moves, code, delete, found, from, get, put, write_request};
 use raftkv_core::internal::Input;
-use raftkv_core::replica::{Hop, LogEvent};
+use raftkv_core::replica::{ForwardOutcome, Hop, LogEvent};
 
 #[test]
 fn every_node_takes_writes_and_reads() {
@@ -274,6 +274,19 @@ fn a_write_that_reaches_a_wiped_leader_waits_for_the_next_one() {
     assert_eq!(code(&cluster.call(follower, put("k", "v"))), None);
     let read = cluster.call(follower, get("k", Consistency::Linearizable));
     assert_eq!(found(&read).unwrap().version, 1);
+}
+
+#[test]
+fn a_success_that_another_cluster_reports_for_a_forwarded_write_is_not_passed_on() {
+    let mut cluster = Cluster::ready(9);
+    let follower = cluster.follower();
+    let mut response = cluster.call(follower, put("k", "v"));
+    assert_eq!(code(&response), None);
+    response.header.cluster = Some(ClusterId(77));
+    let token = cluster.ask(follower, put("k", "v"));
+    let outcome = ForwardOutcome::Answered(response);
+    cluster.tell(follower, Input::Forwarded { token, outcome });
+    assert_eq!(code(&cluster.wait(token)), Some(ErrorCode::OutcomeUnknown));
 }
 
 #[test]
