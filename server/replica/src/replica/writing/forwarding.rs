@@ -1,5 +1,5 @@
 //! Requests that this node has forwarded to the leader, because only a leader can carry them out. A request is
-//! forwarded once, and sent again only if it was certainly not carried out.
+//! forwarded once, and sent again only if it has certainly had no effect.
 //!
 //! The answer to a write waits until this node has applied it, so that the client's next local read sees it.
 
