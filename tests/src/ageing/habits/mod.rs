@@ -87,6 +87,10 @@ impl Clients {
         if clients.has_visitors {
             visitors::add_user(site).await;
         }
+        // Changes of the members alone would need a third of the life for that.
+        if life.habits == [Habit::Members] {
+            quiet::fill_the_log(site).await;
+        }
         if has(Habit::Members) {
             clients.guest = Some(Guest::begin(life, site).await);
         }

@@ -23,6 +23,18 @@ pub(super) async fn store_settings(site: &Site) {
     .await;
 }
 
+/// Writes 3 MiB to the log, which is more than it keeps. The branch with the put never runs, so state and history stay small.
+pub(super) async fn fill_the_log(site: &Site) {
+    let value = "x".repeat(16 << 10);
+    for _ in 0..192 {
+        site.repeat("fill the log", async || {
+            let put = Operation::put("never", value.clone());
+            site.client().transact(Transaction::new().otherwise([put])).await
+        })
+        .await;
+    }
+}
+
 pub(super) async fn read_and_monitor(site: &Site, flush: u64) {
     let client = site.client();
     let list = async || client.prefix("settings/").collect_all(1000).await;
