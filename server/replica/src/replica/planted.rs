@@ -53,6 +53,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a write waits for the scan of its ranges beyond its deadline (I62)",
     ),
     (
+        "all_configurations_flushed",
+        "each flush stores all configurations of the log again (I15)",
+    ),
+    (
         "forwarded_answer_passed_on_at_once",
         "a follower acknowledges a forwarded write before it has applied it (I62)",
     ),

@@ -132,7 +132,7 @@ impl Formed {
         let new = NewState {
             from,
             last,
-            members: self.core.members.with_bootstrap_of(&received.flush_metadata),
+            members: self.core.members.with_fetched(&received.flush_metadata),
             received,
         };
         self.replace_state(now, new, out);

@@ -77,7 +77,7 @@ impl Core {
         seed: u64,
         now: Time,
     ) -> Result<Core, RestoreError> {
-        let members = Members::of(&restored)?;
+        let mut members = Members::of(&restored)?;
         let committed = restored.committed();
         let Restored {
             log,
@@ -86,6 +86,7 @@ impl Core {
             quarantine,
         } = restored;
         let mut configurations = members.configurations();
+        members.shrink_before(committed);
         let later = configurations.partition_point(|(index, _)| *index <= log.base.index);
         let later_configurations = configurations.split_off(later);
         // A fetched state can lack the configuration as of this log's base. A later committed one serves as well,

@@ -2,6 +2,10 @@
 
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
+#[cfg(test)]
+mod tests;
+
+use std::cell::OnceCell;
 
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -14,8 +18,15 @@ use crate::membership::{Membership, Roster, UnreadableMembership, cluster_versio
 use crate::replica::Restored;
 use crate::store::{FlushMetadata, StoredConfiguration};
 
+/// Number of configurations that a state needs: the one in effect, and the one before, which shows whom it has removed
+/// or promoted.
+const IN_USE: usize = 2;
+
 /// All configurations of the log. The latest one is in effect as soon as it is appended, not when it is
 /// committed (thesis 4.1, R56).
+///
+/// The configuration as of the log's base can be missing after a start, if later ones have been flushed. An older one
+/// then stands in its place.
 #[derive(Clone, Debug)]
 pub(crate) struct Members {
     /// Ascending by index; never empty.
@@ -27,18 +38,29 @@ pub(crate) struct Members {
 #[derive(Clone, Debug)]
 struct Known {
     entry: StoredConfiguration,
-    membership: Membership,
-    roster: Roster,
+    /// It takes several times the memory of the entry, so it is dropped when the configuration is out of use.
+    decoded: OnceCell<Box<(Membership, Roster)>>,
 }
 
 impl Known {
     fn of(entry: StoredConfiguration) -> Result<Known, UnreadableMembership> {
-        let (membership, roster) = Membership::decode_with_roster(&entry.payload)?;
-        Ok(Known {
-            entry,
-            membership,
-            roster,
+        let decoded = Box::new(Membership::decode_with_roster(&entry.payload)?).into();
+        Ok(Known { entry, decoded })
+    }
+
+    fn decoded(&self) -> &(Membership, Roster) {
+        self.decoded.get_or_init(|| {
+            let decoded = Membership::decode_with_roster(&self.entry.payload);
+            Box::new(decoded.expect("the entry has been decoded before"))
         })
+    }
+
+    fn membership(&self) -> &Membership {
+        &self.decoded().0
+    }
+
+    fn roster(&self) -> &Roster {
+        &self.decoded().1
     }
 }
 
@@ -88,11 +110,23 @@ impl Members {
         }
     }
 
-    /// These configurations, with the bootstrap entry of a fetched state if this node has lost its own.
-    pub(crate) fn with_bootstrap_of(&self, flush_metadata: &FlushMetadata) -> Members {
+    /// These configurations, with those of a fetched state that this node lacks. That state can be as old as the log's base.
+    pub(crate) fn with_fetched(&self, flush_metadata: &FlushMetadata) -> Members {
         let mut members = self.clone();
         members.bootstrap = members.bootstrap.or_else(|| flush_metadata.bootstrap.clone());
+        members.add_missing(&flush_metadata.configurations);
         members
+    }
+
+    fn add_missing(&mut self, committed: &[StoredConfiguration]) {
+        for entry in committed {
+            let index_of = |known: &Known| known.entry.id.index;
+            if let Err(place) = self.known.binary_search_by_key(&entry.id.index, index_of)
+                && let Ok(known) = Known::of(entry.clone())
+            {
+                self.known.insert(place, known);
+            }
+        }
     }
 
     /// Index of the oldest known configuration.
@@ -102,7 +136,7 @@ impl Members {
 
     /// Index and configuration of each entry, ascending.
     pub(crate) fn configurations(&self) -> Vec<(Index, raft::Configuration)> {
-        let pair = |known: &Known| (known.entry.id.index, known.membership.configuration());
+        let pair = |known: &Known| (known.entry.id.index, known.membership().configuration());
         self.known.iter().map(pair).collect()
     }
 
@@ -117,7 +151,10 @@ impl Members {
     }
 
     /// Configurations to store in the flush metadata with a state up to `applied`, while the log starts after
-    /// `base`.
+    /// `base`: those in use, and the one as of `base`, without which releases before 0.4 do not start.
+    ///
+    /// The log of a quiet cluster can hold years of changes. Each flush would write all of them again, and each listing
+    /// would read them.
     pub(crate) fn to_store(
         &self,
         applied: Index,
@@ -126,8 +163,21 @@ impl Members {
         let up_to = |index: Index| self.known.partition_point(|known| known.entry.id.index <= index);
         let first = up_to(base).saturating_sub(1);
         let kept = &self.known[first..up_to(applied).max(first)];
-        let configurations = kept.iter().map(|known| known.entry.clone()).collect();
+        let (older, in_use) = kept.split_at(kept.len().saturating_sub(IN_USE));
+        planted!("all_configurations_flushed" => let in_use = &kept[older.len().min(1)..]);
+        let stored = older.first().into_iter().chain(in_use);
+        let configurations = stored.map(|known| known.entry.clone()).collect();
         (configurations, self.bootstrap.clone())
+    }
+
+    /// Keeps only the encoded form of the configurations that a state up to `applied` does not use.
+    pub(crate) fn shrink_before(&mut self, applied: Index) {
+        let up_to = self
+            .known
+            .partition_point(|known| known.entry.id.index <= applied);
+        for known in &mut self.known[..up_to.saturating_sub(IN_USE)] {
+            known.decoded.take();
+        }
     }
 
     /// Forgets the configurations that are not needed because the log starts after `base`: all but the one in
@@ -143,7 +193,7 @@ impl Members {
             .known
             .last()
             .expect("the configuration in effect is never cut");
-        &known.membership
+        known.membership()
     }
 
     /// The membership in effect as of `index`, or the oldest known one.
@@ -162,7 +212,7 @@ impl Members {
     /// The membership in effect as of `index`, with the index of its entry.
     pub(crate) fn latest_as_of(&self, index: Index) -> (Index, &Membership) {
         let known = self.known_as_of(index);
-        (known.entry.id.index, &known.membership)
+        (known.entry.id.index, known.membership())
     }
 
     /// Term and index of the configuration in effect as of `index`. They order the configurations of different logs.
@@ -185,12 +235,12 @@ impl Members {
             .known
             .last()
             .expect("the configuration in effect is never cut");
-        &known.roster
+        known.roster()
     }
 
     /// The roster in effect as of `index`, or the oldest known one.
     pub(crate) fn roster_as_of(&self, index: Index) -> &Roster {
-        &self.known_as_of(index).roster
+        self.known_as_of(index).roster()
     }
 
     /// Returns whether no configuration follows `index`.
@@ -202,9 +252,9 @@ impl Members {
 
     /// Public id of a node, by the latest configuration that lists it.
     pub(crate) fn id_of(&self, identity: NodeId) -> Option<MemberId> {
-        let lists_it = |known: &&Known| known.membership.member(raft::NodeId(identity.0)).is_some();
+        let lists_it = |known: &&Known| known.membership().member(raft::NodeId(identity.0)).is_some();
         let known = self.known.iter().rfind(lists_it)?;
-        Some(known.roster.id_of(identity))
+        Some(known.roster().id_of(identity))
     }
 
     fn known_as_of(&self, index: Index) -> &Known {
@@ -224,7 +274,7 @@ impl Members {
 
     /// Returns whether any known configuration lists this node.
     pub(crate) fn ever_named(&self, id: raft::NodeId) -> bool {
-        let mut memberships = self.known.iter().map(|known| &known.membership);
+        let mut memberships = self.known.iter().rev().map(Known::membership);
         memberships.any(|membership| membership.member(id).is_some())
     }
 

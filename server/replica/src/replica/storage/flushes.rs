@@ -395,6 +395,7 @@ impl FlushCycle {
         self.phase = Phase::Idle;
         self.in_base = applied;
         core.store.flushed_up_to(memtable);
+        core.members.shrink_before(applied);
         mark("memtable flushed");
         Some(applied)
     }

@@ -46,8 +46,8 @@ pub struct FlushMetadata {
     pub effects: u64,
     /// The oldest readable revision.
     pub oldest_kept: Revision,
-    /// Configuration entries that the log may have dropped: the one in effect at the start of the log, and
-    /// each later one up to `applied`. Ascending.
+    /// Configuration entries that the log may have dropped: one from before the start of the log, and the
+    /// last two up to `applied`. Ascending. Releases before 0.8 stored all in between too.
     pub configurations: Vec<StoredConfiguration>,
     /// The bootstrap entry, for nodes that join later.
     pub bootstrap: Option<StoredConfiguration>,

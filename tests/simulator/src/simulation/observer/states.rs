@@ -358,8 +358,14 @@ impl Observer {
                 "the LSM store has {found:?} for entry {index}, the log {expected:?}"
             ));
         }
-        if flush_metadata.configurations.is_empty() {
-            return Err("the LSM store holds no configuration".to_owned());
+        let stored = flush_metadata.configurations.iter();
+        let stored = Vec::from_iter(stored.map(|entry| entry.id.index.get()));
+        let mut decided = self.decided_configurations.iter().map(|(at, _)| at);
+        let in_effect = decided.rfind(|at| **at <= index);
+        if !(1..=3).contains(&stored.len()) || in_effect.is_some_and(|at| stored.last() != Some(at)) {
+            return Err(format!(
+                "the LSM store holds the configurations {stored:?} for entry {index}, where {in_effect:?} is in effect"
+            ));
         }
         Ok(())
     }
