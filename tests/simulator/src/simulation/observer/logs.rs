@@ -134,11 +134,24 @@ impl Observer {
         let view = self.current[slot];
         while let Some(write) = self.views[view].next_persisted(number) {
             let node = &mut self.views[view];
+            let is_lone_commit = |before: &HardState| {
+                (before.term, before.vote) == (write.hard_state.term, write.hard_state.vote)
+                    && write.truncate_from.is_none()
+                    && write.entries.is_empty()
+            };
+            node.before_lone_commit = node.durable_hard_state.filter(is_lone_commit);
             if let Some(from) = write.truncate_from {
                 node.durable.truncate(from as usize - 1);
             }
             node.durable.extend(write.entries);
             self.hard_state_durable(view, write.hard_state);
+        }
+    }
+
+    /// Records that a fault damages the files of a node.
+    pub(crate) fn rots(&mut self, slot: usize) {
+        if self.is_watched(slot) {
+            self.views[self.current[slot]].is_rotten = true;
         }
     }
 
@@ -280,7 +293,10 @@ impl Observer {
                 .durable_hard_state
                 .is_some_and(|durable| durable.term < restored.term)
             && node.pending.iter().any(installs_term);
-        let is_known = completes_install || written.into_iter().any(|known| *known == restored);
+        // No mark proves a batch with only a commit index, so damage to it can pass for a torn write (R81).
+        let lacks_lone_commit = node.is_rotten && node.before_lone_commit == Some(restored);
+        let is_known =
+            completes_install || lacks_lone_commit || written.into_iter().any(|known| *known == restored);
         // A log that was created at the moment of the crash leaves no record here.
         if node.durable_hard_state.is_some() && !is_known {
             let what = format!(

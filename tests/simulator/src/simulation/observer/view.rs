@@ -41,6 +41,10 @@ pub(crate) struct NodeView {
     /// Log that at least survives a power failure.
     pub(crate) durable: Vec<Mirrored>,
     pub(crate) durable_hard_state: Option<HardState>,
+    /// The hard state before the last durable write, if that has changed only the commit index.
+    pub(crate) before_lone_commit: Option<HardState>,
+    /// Whether a fault has damaged its files.
+    pub(crate) is_rotten: bool,
     pub(crate) pending: VecDeque<PendingWrite>,
     /// Configurations in `log`, by index.
     pub(crate) configurations: Vec<(u64, Arc<Configuration>)>,
@@ -75,6 +79,8 @@ impl NodeView {
             log: Vec::new(),
             durable: Vec::new(),
             durable_hard_state: None,
+            before_lone_commit: None,
+            is_rotten: false,
             pending: VecDeque::new(),
             configurations: Vec::new(),
             term: 0,

@@ -454,6 +454,7 @@ impl World {
             }
             return;
         }
+        self.observer.at(slot).rots(slot);
         if self.lose_files(slot) {
             return;
         }
