@@ -5,7 +5,7 @@ mod planted;
 #[cfg(test)]
 mod tests;
 
-use std::cell::OnceCell;
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use raftkv_protocol::{
@@ -39,7 +39,7 @@ pub(crate) struct Members {
 struct Known {
     entry: StoredConfiguration,
     /// It takes several times the memory of the entry, so it is dropped when the configuration is out of use.
-    decoded: OnceCell<Box<(Membership, Roster)>>,
+    decoded: OnceLock<Box<(Membership, Roster)>>,
 }
 
 impl Known {
