@@ -31,6 +31,13 @@ impl Observer {
             .map(|(_, configuration)| configuration)
     }
 
+    /// Returns whether the latest configuration in the log of this slot has the member.
+    pub(crate) fn knows_member(&self, slot: usize, member: NodeId) -> bool {
+        let view = self.views.get(self.current[slot]);
+        view.and_then(|view| view.configurations.last())
+            .is_some_and(|(_, latest)| latest.is_member(member))
+    }
+
     /// Returns whether the cluster has never had a second member.
     pub(crate) fn is_lone_founder(&self) -> bool {
         let mut decided = self.decided_configurations.iter();

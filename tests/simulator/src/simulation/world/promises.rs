@@ -7,7 +7,7 @@
 //! | a member is removed | no other removal and no move is under way | members.md |
 //! | the state of a node is damaged | another member has an intact one, and the entries to bring it up to date | repair.md |
 //! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
-//! | a node moves | it knows where all members are, and no other node moves | members.md |
+//! | a node moves | it knows where all members are, no other node moves, and another member knows it, unless it votes alone | members.md |
 //! | two nodes exchange their addresses | each may move, and is in a quorum without the other; no state is damaged | members.md |
 //! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
 //! | a copy or a former machine runs | it is the only copy in use, and the others have stored the last change | members.md |
@@ -93,9 +93,10 @@ impl World {
                 let is_unsettled =
                     |machine: &Machine| machine.is_moving || machine.provenance == Provenance::Copy;
                 !self.machines.iter().any(is_unsettled)
-                    && self
-                        .member_in(slot)
-                        .is_some_and(|member| self.machines[slot].good_identity() == Some(member))
+                    && self.member_in(slot).is_some_and(|member| {
+                        self.machines[slot].good_identity() == Some(member)
+                            && self.can_be_confirmed(slot, member)
+                    })
                     && self.observer.is_formed(slot)
                     && self.knows_where_all_are(slot)
             }
@@ -182,6 +183,18 @@ impl World {
         // A learner that has lost its data may still be promoted, for the progress that it had.
         let lasts = |known: &Configuration| is_quorum(known, &good, known.learners.difference(&good).count());
         members.intersection(&good).any(has_log) && possible.iter().all(lasts)
+    }
+
+    /// Returns whether another member can confirm a new address of this one, or none has to. A forced promotion can give
+    /// the only voter a peer whose log ends before that voter's admission. Each of the two would wait for the other.
+    fn can_be_confirmed(&self, slot: usize, member: NodeId) -> bool {
+        let mut others = (0..self.machines.len()).filter(|other| *other != slot);
+        let in_force = self.observer.configurations_in_force();
+        let mut voters = in_force
+            .iter()
+            .flat_map(|known| known.voters.iter().chain(known.outgoing.iter().flatten()));
+        voters.all(|voter| *voter == member)
+            || others.any(|other| self.is_good_member(other) && self.observer.knows_member(other, member))
     }
 
     /// Returns whether a moving node has durably stored all addresses. Otherwise two nodes that moved could never find each
