@@ -137,11 +137,17 @@ impl Observer {
         last.is_some_and(|last| self.leaders.contains_key(&last.term))
     }
 
-    /// Returns the log time between the first and the last command that the leaders of this observer have committed.
-    pub(crate) fn own_history_us(&self) -> u64 {
+    /// Returns the log time between the first and the last command that the leaders of this observer have committed, as far as
+    /// the node knows. After a crash, it may not know that its last entries were committed (docs/operations/disasters.md).
+    pub(crate) fn own_history_us(&self, slot: usize) -> u64 {
+        let view = &self.views[self.current[slot]];
+        let known = view.commit.max(view.stored_commit);
         let entries = self.decided_entries.iter().map(|decided| &decided.entry);
-        let own = entries
-            .filter(|entry| entry.kind == EntryKind::Command && self.leaders.contains_key(&entry.id.term.0));
+        let own = entries.filter(|entry| {
+            entry.kind == EntryKind::Command
+                && entry.id.index.get() <= known
+                && self.leaders.contains_key(&entry.id.term.0)
+        });
         let mut times = own.map(|entry| entry.stamp.log_time_us);
         times
             .next()

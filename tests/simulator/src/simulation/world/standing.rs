@@ -240,7 +240,7 @@ impl World {
             _ if follows && !observer.has_committed_here(id.slot) => {
                 Ok("an older copy follows the leader before it has stored a commit of its own")
             }
-            _ if installs && observer.own_history_us() > FIRST_MOMENTS_US => {
+            _ if installs && observer.own_history_us(id.slot) > FIRST_MOMENTS_US => {
                 Err("lets a snapshot replace its own history")
             }
             _ if installs => Ok("a snapshot replaces the first moments of another history"),
