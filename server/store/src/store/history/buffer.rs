@@ -55,12 +55,21 @@ pub struct EventBuffer {
     author: String,
     authors: Authors,
     /// Recently taken blocks, oldest first.
-    recent: VecDeque<Bytes>,
+    recent: VecDeque<RecentBlock>,
+    /// Sum of their capacities.
     recent_bytes: usize,
     keeps_replaced: bool,
     replaced: Vec<Replaced>,
     replaced_bytes: u64,
     large_bytes: usize,
+}
+
+/// A block whose memory a later batch may reuse.
+#[derive(Debug)]
+struct RecentBlock {
+    bytes: Bytes,
+    /// Size of its allocation. A block of 100 bytes occupies a megabyte if it reuses the memory of a large one.
+    capacity: usize,
 }
 
 /// Authors within the current block, at cluster version 1. An empty name stands for none.
@@ -215,9 +224,13 @@ impl EventBuffer {
             entries: short(pointers.len() + mem::take(&mut self.authors).entries),
         };
         header.write(&mut bytes);
+        let capacity = bytes.capacity();
         let bytes = Bytes::from(bytes);
-        self.recent_bytes += bytes.len();
-        self.recent.push_back(bytes.clone());
+        self.recent_bytes += capacity;
+        self.recent.push_back(RecentBlock {
+            bytes: bytes.clone(),
+            capacity,
+        });
         self.replaced_bytes = 0;
         Some(EventBlock {
             header,
@@ -265,12 +278,12 @@ impl EventBuffer {
         let mut memory = None;
         while let Some(oldest) = self.recent.front() {
             let too_many = self.recent_bytes > RECENT_BYTES || self.recent.len() > RECENT_BLOCKS;
-            if !too_many && (memory.is_some() || !oldest.is_unique()) {
+            if !too_many && (memory.is_some() || !oldest.bytes.is_unique()) {
                 break;
             }
             let oldest = self.recent.pop_front().expect("the block was peeked");
-            self.recent_bytes -= oldest.len();
-            memory = oldest.try_into_mut().ok().or(memory);
+            self.recent_bytes -= oldest.capacity;
+            memory = oldest.bytes.try_into_mut().ok().or(memory);
         }
         memory.map_or_else(
             || Vec::with_capacity(length),
@@ -407,26 +420,31 @@ impl EventBlock {
 mod tests {
     use super::*;
 
+    /// Takes a block with one put of a value of this size.
+    fn block_with_a_put(buffer: &mut EventBuffer, revision: u64, bytes: usize) -> EventBlock {
+        let record = Slot::Live(crate::store::Stored {
+            value: vec![revision as u8; bytes].into(),
+            mod_revision: Revision(revision),
+            lineage: crate::store::Lineage::Known {
+                create_revision: Revision(revision),
+                version: 1,
+            },
+            deadline_us: None,
+            lease: None,
+        });
+        buffer.push(b"key", record.borrowed());
+        let block = buffer.take(MemtableNumber(1), 0).expect("an event was pushed");
+        assert_eq!(block.events()[0].slot, record);
+        block
+    }
+
     #[test]
     fn a_block_takes_the_memory_of_one_that_nobody_holds_any_more() {
         let mut buffer = EventBuffer::default();
         let mut revision = 0;
         let mut next = |bytes: usize| {
             revision += 1;
-            let value = vec![revision as u8; bytes].into();
-            let record = Slot::Live(crate::store::Stored {
-                value,
-                mod_revision: Revision(revision),
-                lineage: crate::store::Lineage::Known {
-                    create_revision: Revision(revision),
-                    version: 1,
-                },
-                deadline_us: None,
-                lease: None,
-            });
-            buffer.push(b"key", record.borrowed());
-            let block = buffer.take(MemtableNumber(1), 0).expect("an event was pushed");
-            assert_eq!(block.events()[0].slot, record);
+            let block = block_with_a_put(&mut buffer, revision, bytes);
             (block, buffer.recent_bytes)
         };
         let held: Vec<_> = (0..3).map(|_| next(100).0).collect();
@@ -443,5 +461,25 @@ mod tests {
             "{most:?} bytes are kept"
         );
         drop(held);
+    }
+
+    #[test]
+    fn rare_large_values_do_not_enlarge_all_kept_blocks() {
+        const LARGE_BYTES: usize = 100 << 10;
+        let mut buffer = EventBuffer::default();
+        // Blocks wait to be written, so that many are kept. In time, each is reused for a large value.
+        let mut waiting = VecDeque::new();
+        for revision in 1..=20_000 {
+            let bytes = if revision % 67 == 0 { LARGE_BYTES } else { 100 };
+            waiting.push_back(block_with_a_put(&mut buffer, revision, bytes));
+            if waiting.len() > 200 {
+                waiting.pop_front();
+            }
+        }
+        drop(waiting);
+
+        let allocated = |block: RecentBlock| block.bytes.try_into_mut().expect("nobody holds it").capacity();
+        let kept: usize = buffer.recent.into_iter().map(allocated).sum();
+        assert!(kept <= RECENT_BYTES + 2 * LARGE_BYTES, "{kept} bytes are kept");
     }
 }

@@ -33,7 +33,7 @@
 //! - After a failed write nothing more is written (R37).
 //!
 //! # Memory
-//! - Events that wait to be written.
+//! - Events that wait to be written, and 2 MiB of written blocks, whose memory later batches reuse.
 //! - For unflushed memtables the compressed form of their large values, up to 20 MiB each.
 //! - For unsealed memtables 8 bytes for each event (the index; twice as much while it is merged).
 //! - For sealed ones 4 bytes for every 511 entries, and 16 for each 64 KiB of events or 32 KiB of
