@@ -37,6 +37,8 @@ pub(crate) struct RosterRequestSent {
     request: RosterRequest,
     /// Index that the node which decides has committed at least.
     floor: u64,
+    /// True if the node was still applying its log when it was asked.
+    met_a_replay: bool,
 }
 
 /// Returns the address in a URL; `None` if it is invalid. Operators draw no other invalid URLs than these.
@@ -395,7 +397,7 @@ impl Observer {
     }
 
     /// Records a request by public id.
-    pub(crate) fn roster_request_sent(&mut self, request: &RosterRequest) -> RosterRequestSent {
+    pub(crate) fn roster_request_sent(&mut self, slot: usize, request: &RosterRequest) -> RosterRequestSent {
         if let RosterRequest::Change(change) = request {
             self.rosters.open.push(change.clone());
         }
@@ -404,9 +406,11 @@ impl Observer {
         let commits = present
             .filter(|view| view.leads.is_some())
             .map(|view| view.commit);
+        let asked = self.views.get(self.current[slot]);
         RosterRequestSent {
             request: request.clone(),
             floor: commits.fold(self.decided.len() as u64, u64::min),
+            met_a_replay: asked.is_some_and(|view| view.applied < view.stored_commit),
         }
     }
 
@@ -416,8 +420,10 @@ impl Observer {
         let Some(view) = self.views.get(self.current[slot]) else {
             return;
         };
-        // A restarted node lists no members until it has applied its log (R81).
-        if !call.request.is_change() && response.outcome.is_err() && view.applied < view.stored_commit {
+        // A restarted node lists no members until it has applied its log (R81). The batch in which it
+        // refuses a request can also end that replay.
+        let met_a_replay = call.met_a_replay || view.applied < view.stored_commit;
+        if !call.request.is_change() && response.outcome.is_err() && met_a_replay {
             return;
         }
         if let Err(what) = self.check_roster_answer(call, response) {

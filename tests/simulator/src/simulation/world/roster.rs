@@ -49,7 +49,7 @@ impl World {
         if matches!(call, RosterCall::Join { .. } | RosterCall::Leave { .. }) {
             self.expect_change(operation, (leaves, None), patience_us);
         }
-        let sent = self.observer.roster_request_sent(&request);
+        let sent = self.observer.roster_request_sent(via, &request);
         self.operators.roster_calls.insert(operation, sent);
         self.trace_operation(via, operation, &request);
         let request = Request::Roster(request.into());
