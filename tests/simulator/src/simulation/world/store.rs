@@ -416,7 +416,7 @@ impl World {
                 None => mark("workers: a flush ended after a snapshot had replaced its store"),
             }
         });
-        self.assign(id, Worker::Flush(store), job.may_give_up(watched));
+        self.assign(id, Worker::Flush(store), job.may_give_up(watched).needs_images());
     }
 
     /// Collects value files and moves the values of cluster version 1, until nothing is due.

@@ -77,6 +77,8 @@ pub(super) struct Job {
     may_give_up: Option<History<SimulatedDisk>>,
     /// A write or sync of the job that an injected fault has failed.
     failed: Option<Operation>,
+    /// True if its ingest refers to before-images. That of a repair does not, so a failed flush may have left some.
+    needs_images: bool,
 }
 
 impl Job {
@@ -99,7 +101,14 @@ impl Job {
             takes_us: mean_us,
             may_give_up: None,
             failed: None,
+            needs_images: false,
         }
+    }
+
+    /// Lets the observer check that the before-images are synced when the job commits its ingest.
+    pub(super) fn needs_images(mut self) -> Job {
+        self.needs_images = true;
+        self
     }
 
     /// Tells the observer of the step in which the job gives up this history, because readers see that at once.
@@ -206,7 +215,7 @@ impl World {
         match progress {
             Progress::Suspended(step) => {
                 match (worker, step) {
-                    (Worker::Flush(store), Step::Commit) => {
+                    (Worker::Flush(store), Step::Commit) if job.needs_images => {
                         self.observer.relies_on(id.slot, disk, Needed::Images(store))
                     }
                     (_, Step::Committed) => self.observer.ingested(id.slot, base),
