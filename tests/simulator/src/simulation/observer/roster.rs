@@ -410,7 +410,7 @@ impl Observer {
         RosterRequestSent {
             request: request.clone(),
             floor: commits.fold(self.decided.len() as u64, u64::min),
-            met_a_replay: asked.is_some_and(|view| view.applied < view.stored_commit),
+            met_a_replay: asked.is_some_and(|view| view.is_replaying()),
         }
     }
 
@@ -422,7 +422,7 @@ impl Observer {
         };
         // A restarted node lists no members until it has applied its log (R81). The batch in which it
         // refuses a request can also end that replay.
-        let met_a_replay = call.met_a_replay || view.applied < view.stored_commit;
+        let met_a_replay = call.met_a_replay || view.is_replaying();
         if !call.request.is_change() && response.outcome.is_err() && met_a_replay {
             return;
         }

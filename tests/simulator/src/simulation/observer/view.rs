@@ -116,6 +116,11 @@ impl NodeView {
         self.durable_hard_state.is_some()
     }
 
+    /// Returns whether the process has yet to apply entries that were committed before its start.
+    pub(crate) fn is_replaying(&self) -> bool {
+        self.applied < self.stored_commit
+    }
+
     pub(crate) fn chain_at(&self, index: u64) -> Option<u64> {
         at(&self.log, index).map(|entry| entry.chain)
     }
