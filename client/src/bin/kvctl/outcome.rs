@@ -44,6 +44,10 @@ pub(crate) enum Trouble {
     EmptyInput,
     #[error("this range contains all keys: to delete all of them, add --all")]
     DeletesAll,
+    #[error("{effect}; nothing was changed; add {flag} if that is intended")]
+    Unconfirmed { effect: String, flag: &'static str },
+    #[error("nothing was changed; {flag} skips this question")]
+    Declined { flag: &'static str },
     #[error("{0}")]
     Usage(&'static str),
     #[error("the deletion stopped after {}, because the next portion failed: {source}; run it again to delete the rest", counted(*deleted, "key"))]
@@ -207,6 +211,8 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             Trouble::NoValue
             | Trouble::EmptyInput
             | Trouble::DeletesAll
+            | Trouble::Unconfirmed { .. }
+            | Trouble::Declined { .. }
             | Trouble::Usage(_)
             | Trouble::Editor { .. }
             | Trouble::EmptyKey

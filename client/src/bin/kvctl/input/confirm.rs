@@ -1,40 +1,36 @@
 //! The guard of changes that are probably mistakes, such as a write to an empty prefix, which is often an unset
-//! shell variable.
+//! shell variable. On a terminal it asks. Otherwise it refuses, because nobody reads the warnings of a script.
+//!
+//! A command does not call the guard if it was given the flag that confirms the change.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal};
 
 use crate::outcome::Trouble;
 
-const NOT_FORCED: &str = "nothing was changed; --force skips this question";
-
-/// Asks on a terminal whether a write with this effect is intended. Without a terminal it prints a warning.
-/// Commands skip this call if they have the flag `--all`.
+/// Guards a write to a range that begins with the first key. Its flag is `--all`.
 pub(crate) fn wide_write(effect: &str) -> Result<(), Trouble> {
-    let declined = "nothing was changed; --all skips this question";
-    guard(effect, "; add --all if that is intended", declined).map(drop)
+    guard(effect, "--all")
 }
 
-/// Like [`wide_write`] for any other change that is probably a mistake. Its flag is `--force`.
+/// Guards any other change that is probably a mistake. Its flag is `--force`.
 pub(crate) fn doubtful_change(effect: &str) -> Result<(), Trouble> {
-    guard(effect, "; add --force if that is intended", NOT_FORCED).map(drop)
+    guard(effect, "--force")
 }
 
-/// Like [`doubtful_change`] for an argument. Returns false after a warning, which has the remark.
-pub(crate) fn doubtful_argument(doubt: &str, remark: &str) -> Result<bool, Trouble> {
-    let advice = format!(": {remark}; add --force if the argument is intended");
-    guard(doubt, &advice, NOT_FORCED)
+/// Like [`doubtful_change`], with a remark that says how to correct the argument.
+pub(crate) fn doubtful_argument(doubt: &str, remark: &str) -> Result<(), Trouble> {
+    doubtful_change(&format!("{doubt}: {remark}"))
 }
 
-/// Returns whether the effect was confirmed. In a warning, `advice` follows the effect.
-fn guard(effect: &str, advice: &str, declined: &'static str) -> Result<bool, Trouble> {
+fn guard(effect: &str, flag: &'static str) -> Result<(), Trouble> {
     match ask(effect) {
-        Some(true) => Ok(true),
-        Some(false) => Err(Trouble::Usage(declined)),
-        None => {
-            eprintln!("kvctl: warning: {effect}{advice}");
-            Ok(false)
-        }
+        Some(true) => Ok(()),
+        Some(false) => Err(Trouble::Declined { flag }),
+        None => Err(Trouble::Unconfirmed {
+            effect: effect.to_owned(),
+            flag,
+        }),
     }
 }
 

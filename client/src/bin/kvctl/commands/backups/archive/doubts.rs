@@ -10,9 +10,6 @@ use super::format::Name;
 use crate::input::confirm;
 use crate::outcome::Trouble;
 
-/// Below this length, `--keep` probably has a wrong unit, such as `m` for months.
-const SHORT_KEEP: Duration = Duration::from_secs(3600);
-
 /// Refuses a directory that is a mistyped URL of a bucket. An archive that exists there stays usable.
 pub(super) fn refuse_mistyped_bucket(path: &Path) -> Result<(), ArchiveError> {
     let text = path.to_string_lossy();
@@ -57,12 +54,6 @@ pub(super) fn confirm_keep(keep: Duration, full_every: Duration) -> Result<Optio
         format_duration(keep),
         format_duration(full_every)
     );
-    let is_short = keep < SHORT_KEEP;
-    let effect = if is_short {
-        "no file is deleted"
-    } else {
-        "older times are deleted"
-    };
-    let is_meant = confirm::doubtful_argument(&doubt, effect)? || !is_short;
-    Ok(is_meant.then_some(keep))
+    confirm::doubtful_change(&doubt)?;
+    Ok(Some(keep))
 }
