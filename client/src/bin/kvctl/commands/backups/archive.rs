@@ -322,7 +322,7 @@ impl Extract {
         eprintln!("kvctl: extracted {keys} as of {point}");
         if extracted.left_out > 0 {
             let keys = counted(extracted.left_out, "key");
-            eprintln!("kvctl: left out {keys} with a lease, or whose time to live is over");
+            eprintln!("kvctl: left out {keys} whose time to live is over");
         }
         Ok(())
     }

@@ -10,11 +10,14 @@ use raftkv_client::{Client, KeySpan, KeyValue, Lifetime, Range, Revision};
 use serde_json::json;
 
 use crate::connection::Options;
+use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::copy::Copy;
 use crate::output::{self, progress};
 
-/// Field of the last line of an export. `import` warns if that line is missing.
+/// Fields of the first and the last line of an export. Each holds an object, in which `import` ignores unknown
+/// fields. An input that has the first line must have the last one too.
+pub(crate) const START: &str = "start";
 pub(crate) const END: &str = "end";
 
 /// Field with the remaining time to live, as in `POST /set`.
@@ -23,9 +26,9 @@ pub(crate) const TTL: &str = "ttl_seconds";
 /// Write keys and values as lines of JSON, for import
 ///
 /// All keys are read at one revision. Each line is {"key":K,"value":V}; bytes that are not UTF-8 are written
-/// as base64, in key_base64 and value_base64. The last line, {"end":{...}}, shows import that the file is
-/// complete. Keys with a time to live have ttl_seconds, the remaining time. Keys that are attached to a lease
-/// are skipped, because they belong to running programs.
+/// as base64, in key_base64 and value_base64. A key with a time to live has ttl_seconds, the remaining time,
+/// and a key that is attached to a lease has its id in lease. The first line, {"start":{...}}, and the last one,
+/// {"end":{...}}, let import notice that a part of the file is missing.
 ///
 /// Example: kvctl export --prefix config/ config.jsonl
 #[derive(Args, Debug)]
@@ -39,6 +42,9 @@ pub(crate) struct Export {
     /// Export the state right after this revision, if history still holds it
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at_revision: Option<u64>,
+    /// Export also from a server that is too old to report times to live
+    #[arg(long)]
+    force: bool,
 }
 
 impl Export {
@@ -62,50 +68,35 @@ impl Export {
         };
         let bar = progress::keys(count);
         let mut listing = self.range(&client, options).with_lifetimes().stream();
-        let mut copy: Option<Copy<'_>> = None;
-        let (mut exported, mut attached, mut expired) = (0_u64, 0_u64, 0_u64);
-        let mut has_unknown = false;
-        while let Some(next) = listing.next_with_lifetime().await {
-            let (kv, lifetime) = next?;
-            bar.inc(1);
-            if kv.record.lease.is_some() {
-                attached += 1;
-                continue;
-            }
-            if lifetime == Lifetime::Remaining(Duration::ZERO) {
-                expired += 1;
-                continue;
-            }
-            has_unknown |= lifetime == Lifetime::Unknown;
-            exported += 1;
-            // The file is created only when the cluster has answered.
-            let copy = match &mut copy {
-                Some(copy) => copy,
-                None => copy.insert(Copy::open(self.file.as_deref())?),
-            };
-            copy.push(&line(&kv, lifetime))?;
+        // The file is created only when the cluster has answered.
+        let mut next = listing.next_with_lifetime().await.transpose()?;
+        if matches!(next, Some((_, Lifetime::Unknown))) && !self.force {
+            let doubt =
+                "the server is too old to report times to live, so an import would make all keys permanent";
+            bar.suspend(|| confirm::doubtful_change(doubt))?;
         }
         let at = listing.at().unwrap_or_default();
-        let mut copy = match copy {
-            Some(copy) => copy,
-            None => Copy::open(self.file.as_deref())?,
-        };
+        let mut copy = Copy::open(self.file.as_deref())?;
+        copy.push(&first_line(at))?;
+        let (mut exported, mut expired) = (0_u64, 0_u64);
+        while let Some((kv, lifetime)) = next {
+            if lifetime == Lifetime::Remaining(Duration::ZERO) {
+                expired += 1;
+            } else {
+                exported += 1;
+                copy.push(&line(&kv, lifetime))?;
+            }
+            bar.inc(1);
+            next = listing.next_with_lifetime().await.transpose()?;
+        }
         copy.push(&last_line(exported, at))?;
         copy.finish()?;
         bar.finish_and_clear();
         eprintln!("kvctl: exported {} as of revision {at}", counted(exported, "key"));
-        if attached > 0 {
-            eprintln!("kvctl: left out {} attached to leases", counted(attached, "key"));
-        }
         if expired > 0 {
             eprintln!(
                 "kvctl: left out {} whose time to live is over",
                 counted(expired, "key")
-            );
-        }
-        if has_unknown {
-            eprintln!(
-                "kvctl: the server does not report times to live: keys that have one become permanent with an import"
             );
         }
         Ok(Outcome::Done)
@@ -135,6 +126,11 @@ pub(crate) fn mark_failure(command: &str) {
     }
 }
 
+/// The line that marks the start of an export.
+pub(crate) fn first_line(at: Revision) -> Vec<u8> {
+    output::document(&json!({ START: { "revision": at.0 } }))
+}
+
 /// The line that marks the end of an export.
 pub(crate) fn last_line(keys: u64, at: Revision) -> Vec<u8> {
     output::document(&json!({ END: { "keys": keys, "revision": at.0 } }))
@@ -147,6 +143,9 @@ pub(crate) fn line(kv: &KeyValue, lifetime: Lifetime) -> Vec<u8> {
     output::insert_bytes(&mut object, "value", &kv.record.value);
     if let Lifetime::Remaining(remaining) = lifetime {
         object.insert(TTL.to_owned(), json!(remaining.as_secs_f64()));
+    }
+    if let Some(lease) = kv.record.lease {
+        object.insert("lease".to_owned(), lease.to_string().into());
     }
     output::document(&object.into())
 }

@@ -45,7 +45,7 @@ pub(super) struct Extract<'a> {
 pub(super) struct Extracted {
     pub(super) point: Point,
     pub(super) keys: u64,
-    /// Number of keys that an export lacks, because they have a lease or their time to live is over.
+    /// Number of keys that an export lacks, because their time to live is over.
     pub(super) left_out: u64,
 }
 
@@ -202,8 +202,9 @@ struct Output<'a> {
 
 impl<'a> Output<'a> {
     fn new(mut copy: Copy<'a>, cut: Cut, prefix: Option<&[u8]>) -> Result<Output<'a>, Trouble> {
-        if prefix.is_none() {
-            copy.push(&StatePart::header())?;
+        match prefix {
+            Some(_) => copy.push(&export::first_line(cut.point().revision))?,
+            None => copy.push(&StatePart::header())?,
         }
         Ok(Output {
             copy,
@@ -241,7 +242,7 @@ impl<'a> Output<'a> {
         let remaining_ms = state
             .deadline_us
             .map(|at_us| at_us.saturating_sub(self.cut.log_time_us()) / 1000);
-        if state.record.lease.is_some() || remaining_ms == Some(0) {
+        if remaining_ms == Some(0) {
             self.extracted.left_out += 1;
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::objects::{Object, Within, number};
 use super::record::Record;
 use super::source::Source;
-use crate::commands::backups::export::END;
+use crate::commands::backups::export::{END, START};
 
 /// Maximum number of unused fields that are named.
 const MAX_UNUSED_NAMES: usize = 20;
@@ -47,7 +47,7 @@ impl Decoder {
 
     /// Returns the record, or `None` for the end of an export or listing.
     pub(super) fn decode(&mut self, mut object: Object) -> Result<Option<Record>, String> {
-        if !object.has_key() && self.take_end(&object)? {
+        if !object.has_key() && (object.has(START) || self.take_end(&object)?) {
             return Ok(None);
         }
         self.records += 1;

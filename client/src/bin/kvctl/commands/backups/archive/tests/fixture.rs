@@ -36,18 +36,22 @@ async fn an_archive_of_format_1_is_read() {
 }
 
 #[tokio::test]
-async fn an_export_has_the_remaining_times_and_no_keys_of_leases() {
+async fn an_export_has_the_remaining_times_and_the_keys_of_leases() {
     let file = extract_file(&fixture(), Target::Newest, Some(b"a/"))
         .await
         .expect("restorable");
     let lines = serde_json::Deserializer::from_slice(&file).into_iter::<serde_json::Value>();
     let mut lines: Vec<_> = lines.map(|line| line.expect("JSON")).collect();
-    let ttl = lines[1]["ttl_seconds"].take().as_f64().expect("a number");
+    let lease = lines[1]["lease"].take();
+    assert_eq!(lease.as_str().map(str::len), Some(16), "{lease}");
+    let ttl = lines[3]["ttl_seconds"].take().as_f64().expect("a number");
     assert!((86_300.0..86_400.0).contains(&ttl), "{ttl}");
     let expected = [
+        serde_json::json!({ "start": { "revision": 8 } }),
+        serde_json::json!({ "key": "a/leased", "value": "3", "lease": null }),
         serde_json::json!({ "key": "a/old", "value": "5" }),
         serde_json::json!({ "key": "a/ttl", "value": "4", "ttl_seconds": null }),
-        serde_json::json!({ "end": { "keys": 2, "revision": 8 } }),
+        serde_json::json!({ "end": { "keys": 3, "revision": 8 } }),
     ];
     assert_eq!(lines, expected);
 }
