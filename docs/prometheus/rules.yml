@@ -195,7 +195,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} can not use its changed access file: deleted tokens still work, and its next start fails. Its log names the error."
+          summary: "{{ $labels.instance }} can not use its changed access file: new lines do not apply, and its next start fails. Its log names the error."
 
       - alert: RaftkvAccessDoubtful
         expr: raftkv_access_doubtful_lines > 0

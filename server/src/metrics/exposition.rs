@@ -467,7 +467,7 @@ impl Writer<'_> {
         let Some(problems) = problems else { return Ok(()) };
         self.gauge(
             "raftkv_access_reload_failed",
-            "1 while the access file is invalid or unreadable, and its previous content is in force.",
+            "1 while the access file is invalid or unreadable, and grants nothing new.",
             u32::from(problems.reload_failure.is_some()),
         )?;
         self.gauge(
