@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::{env, io};
 
 use lsm_tree::config::{
     BlockSizePolicy, BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
@@ -62,6 +63,15 @@ impl Caches {
             files: Arc::new(DescriptorTable::new(OPEN_TABLES)),
         }
     }
+}
+
+/// Leaves a working directory that was removed, because [`Config::new`] panics in one, even for an absolute path.
+/// The new one is the parent of the store. It has only our own files, so no relative path gains a meaning there.
+pub(super) fn leave_removed_directory(store: &Path) -> io::Result<()> {
+    if env::current_dir().is_ok() {
+        return Ok(());
+    }
+    env::set_current_dir(std::path::absolute(store)?.join(".."))
 }
 
 pub(super) fn engine_config(

@@ -15,7 +15,7 @@ use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter, Table};
 use super::checksums;
 use super::commits::{Commits, Turn};
 use super::compacting::{Compactions, RESERVES_BESIDE_A_FLUSH, free_bytes};
-use super::config::{BaseConfig, Caches, engine_config};
+use super::config::{BaseConfig, Caches, engine_config, leave_removed_directory};
 use super::failures::{Work, engine_error};
 use super::growing::GrowingTables;
 use super::list;
@@ -151,6 +151,7 @@ impl LsmBase {
         let caches = Caches::new(config);
         let compactions = Arc::new(compactions);
         let open = || {
+            leave_removed_directory(directory)?;
             let config = engine_config(directory, config, &next_number, &caches);
             config
                 .with_compaction_filter_factory(Some(compactions.clone()))
