@@ -1,6 +1,7 @@
 //! Receives and decodes the requests of a call, within the memory budget of the node.
 
 mod body;
+mod json;
 mod stream;
 
 use axum::http::{Request, Version, header};
@@ -220,7 +221,7 @@ impl Unread {
         }
     }
 
-    /// Reads the first request. With `is_only` the body has to end after it.
+    /// Reads the first request. With `is_only` a gRPC body has to end after it. Like etcd, the gateway ignores the rest.
     pub(super) async fn first<M: Message>(
         mut self,
         session: &Session,
@@ -243,9 +244,6 @@ impl Unread {
                 self.decode(|| {
                     // An empty body is a request without fields.
                     let decoded = Decoded::from_json(if text.is_empty() { b"{}" } else { &text })?;
-                    if is_only && decoded.encoded_bytes < text.len() {
-                        return Err(not_one());
-                    }
                     Ok((decoded, 0))
                 })
                 .await

@@ -3,10 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use raftkv_etcd::{Code, Decoded, Documents, Frames, Message, Status};
+use raftkv_etcd::{Decoded, Frames, Message, Status};
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
+use super::json::JsonRequests;
 use super::{RequestBody, Unread, incomplete, max_json_bytes};
 use crate::etcd::gzip::Inflater;
 use crate::etcd::reply::{Encoding, no_permit};
@@ -34,7 +35,7 @@ impl Unread {
                 decoder: match self.encoding {
                     Encoding::Grpc => Decoder::Grpc(Frames::new(self.inflater.max_bytes), self.inflater),
                     Encoding::Json => {
-                        Decoder::Json(Documents::new(max_json_bytes(&session.service.settings)))
+                        Decoder::Json(JsonRequests::new(max_json_bytes(&session.service.settings)))
                     }
                 },
                 end: None,
@@ -115,21 +116,21 @@ async fn overstay(session: &Session) -> Status {
 /// Splits the received bytes into requests.
 enum Decoder {
     Grpc(Frames, Inflater),
-    Json(Documents),
+    Json(JsonRequests),
 }
 
 impl Decoder {
     fn push(&mut self, data: &Bytes) {
         match self {
             Decoder::Grpc(frames, _) => frames.push(data),
-            Decoder::Json(documents) => documents.push(data),
+            Decoder::Json(requests) => requests.push(data),
         }
     }
 
     fn len(&self) -> usize {
         match self {
             Decoder::Grpc(frames, _) => frames.len(),
-            Decoder::Json(documents) => documents.len(),
+            Decoder::Json(requests) => requests.len(),
         }
     }
 
@@ -137,21 +138,18 @@ impl Decoder {
         match self {
             Decoder::Grpc(frames, inflater) => frames
                 .pop_payload()?
-                .map(|payload| Decoded::from_protobuf(inflater.inflate(&payload)?)),
-            Decoder::Json(documents) => documents.pop()?.map(|text| Decoded::from_json(&text)),
+                .map(|payload| Decoded::from_protobuf(inflater.inflate(&payload)?))
+                .transpose(),
+            Decoder::Json(requests) => requests.pop(),
         }
-        .transpose()
     }
 
     /// Checks that the body has not ended within a request.
     fn finish(&self) -> Result<()> {
         match self {
-            _ if self.len() == 0 => Ok(()),
+            Decoder::Grpc(frames, _) if frames.is_empty() => Ok(()),
             Decoder::Grpc(..) => Err(incomplete()),
-            Decoder::Json(_) => Err(errors::own(
-                Code::InvalidArgument,
-                "invalid JSON: the body ends within a request",
-            )),
+            Decoder::Json(requests) => requests.finish(),
         }
     }
 }

@@ -150,11 +150,7 @@ fn each_request_of_an_open_body_is_answered_at_once() {
     wait_for_metric(&cluster, "raftkv_watches 0");
 
     grant_7(&cluster);
-    for (last, error) in [
-        ("", None),
-        ("[]", Some("must be an object")),
-        ("{", Some("ends within")),
-    ] {
+    for last in ["", "[]", "{", &format!("}}{RENEW_7}")] {
         let mut renewals = Peer::chunked(&cluster, "/v3/lease/keepalive", "");
         renewals.send_chunk(RENEW_7);
         renewals.head(200);
@@ -162,16 +158,26 @@ fn each_request_of_an_open_body_is_answered_at_once() {
         renewals.send_chunk(RENEW_7);
         assert_eq!(renewals.chunk()["result"]["TTL"], "900");
         renewals.write(format!("{:x}\r\n {last}\r\n0\r\n\r\n", last.len() + 1));
-        if let Some(error) = error {
-            let end = renewals.chunk();
-            assert!(end["error"]["message"].as_str().unwrap().contains(error), "{end}");
-        }
         assert_eq!(renewals.chunk(), Value::Null);
     }
-    assert_eq!(
-        post(&cluster.url(0, "/v3/watch"), r#"{"create_request":1}"#).status,
-        400
-    );
+    for first in [r#"{"create_request":1}"#, "[]", "{"] {
+        assert_eq!(post(&cluster.url(0, "/v3/watch"), first).status, 400, "{first}");
+    }
+}
+
+#[test]
+fn the_gateway_ignores_what_follows_a_request() {
+    let cluster = start_nodes(1);
+    for rest in ["}", ",", r#"{"key":"eA==","create_request":1}"#] {
+        let mut watch = Peer::chunked(&cluster, "/v3/watch", "");
+        watch.send_chunk(&format!("{WATCH_K}{rest}"));
+        watch.head(200);
+        assert_eq!(watch.chunk()["result"]["created"], true);
+        // The value has spare bits.
+        let put = format!(r#"{{"key":"aw==","value":"dh=="}}{rest}"#);
+        assert_eq!(post(&cluster.url(0, "/v3/kv/put"), &put).status, 200, "{put}");
+        assert_eq!(watch.chunk()["result"]["events"][0]["kv"]["value"], "dg==");
+    }
 }
 
 #[test]
