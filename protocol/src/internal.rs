@@ -9,6 +9,7 @@ mod pieces;
 mod placement;
 mod reason;
 mod released_forms;
+mod shell;
 mod statement;
 
 pub use crate::auth::guard::with_guard;
@@ -23,6 +24,7 @@ pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore, SHARED
 pub use pieces::{Flush, FoundRows, PIECES, Pieces, WantedRows};
 pub use placement::{Placement, Sites};
 pub use reason::Reason;
+pub use shell::{is_control, shell_operand, shell_word};
 pub use statement::{
     Account, Condition, Decisions, FENCING, FenceCause, Occasion, Residence, STATEMENTS, Statement,
 };

@@ -25,3 +25,6 @@ export const time = date => `${new Date(date).toISOString().slice(0, 19).replace
 
 /** Quotes a word for a command that the user copies into a shell. */
 export const shellWord = word => (/^[\w.:/-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+/** Quotes the last argument of a command, and keeps the program from taking it for a flag. */
+export const shellOperand = name => (name.startsWith('-') ? '-- ' : '') + shellWord(name);

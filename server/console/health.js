@@ -1,6 +1,6 @@
 // Judges the state of a cluster: its quorum, and warnings with the commands that help.
 
-import { count, duration, number, shellWord, size } from './format.js';
+import { count, duration, number, shellOperand, shellWord, size } from './format.js';
 
 // The limits are those of the alerts in docs/prometheus/rules.yml.
 const MAX_LAG_ENTRIES = 100_000;
@@ -61,7 +61,7 @@ function* repairWarnings({ id, metrics }, known, nowSeconds) {
 
 function* memberWarnings(member, reported, nowSeconds) {
   const { id, status, metrics } = member;
-  const replace = `kvctl member replace ${shellWord(id)}`;
+  const replace = `kvctl member replace ${shellOperand(id)}`;
   const rejoin = 'start it with --join on an empty data directory and run';
   if (!status) {
     yield warning('warn', `${id} is unreachable: ${member.error}`,
@@ -104,7 +104,7 @@ function* memberWarnings(member, reported, nowSeconds) {
     const host = member.address.replace(/:\d+$|[[\]]/g, '');
     yield warning('warn', `The certificate of ${id} expires in ${duration(Math.max(0, validSeconds))}`,
       'Replace its files with new ones from',
-      `kvctl certificate node ${shellWord(id)} --host ${shellWord(host)} --renew`);
+      `kvctl certificate node --renew --host ${shellWord(host)} ${shellOperand(id)}`);
   }
   if (metrics.get('process_open_fds') > MAX_SHARE_OF_FILES * metrics.get('process_max_fds')) {
     yield warning('warn', `${id} is near its limit of open files`,

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raftkv_protocol::internal::shell_word;
 use raftkv_raft::RestoreError;
 use thiserror::Error;
 
@@ -97,14 +98,14 @@ pub enum ServerError {
         "a recovery of the data directory {} was begun but not completed: run `raftkv recover --data-dir {} \
          --new-cluster` again",
         directory.display(),
-        directory.display()
+        shell_word(directory)
     )]
     RecoveryUnfinished { directory: PathBuf },
     #[error(
         "a backup was not completely restored into {}: run `raftkv restore FILE --id NAME --data-dir {}` \
          again",
         directory.display(),
-        directory.display()
+        shell_word(directory)
     )]
     RestoreUnfinished { directory: PathBuf },
     #[error("the data directory {} belongs to no member of a cluster, or contains only a bootstrap entry: \

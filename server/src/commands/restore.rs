@@ -14,6 +14,7 @@ use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
 use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
+use raftkv_protocol::internal::shell_word;
 use raftkv_protocol::{ClusterId, Member, NodeId};
 
 use self::notice::Notice;
@@ -92,7 +93,7 @@ fn restore_and_print(
          empty. Then start all nodes of the new cluster with the same --peers, this one with --id {} --data-dir {}. They form one \
          cluster when all of them run; without --peers this node serves alone.",
         flags.id,
-        directory.display()
+        shell_word(&directory)
     ));
     match Notice::read(&StorageSettings::new(&flags.id, directory)) {
         Ok(notice) => tell(format_args!("{notice}")),

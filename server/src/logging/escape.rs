@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write};
 
+use raftkv_protocol::internal::is_control;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::Writer;
@@ -67,11 +68,6 @@ impl<W: Write> Write for Escaping<W> {
             _ => write!(self.out, "{}", character.escape_default()),
         })
     }
-}
-
-/// Returns whether the character controls a terminal, separates lines, or changes the direction of later text.
-fn is_control(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 #[cfg(test)]

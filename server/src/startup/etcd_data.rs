@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raftkv_protocol::internal::shell_word;
+
 use crate::config::ETCD_SUBDIRECTORY;
 use crate::disk::DataDirectoryError;
 use crate::replica::{Warning, WarningKind};
@@ -47,7 +49,7 @@ pub(crate) fn check_subdirectory(directory: &Path) -> Result<(), DataDirectoryEr
     }
     let problem = format!(
         "it holds a node of `raftkv etcd`: set --data-dir {}",
-        own.display()
+        shell_word(&own)
     );
     Err(DataDirectoryError::Io {
         action: "opening the data directory",
@@ -69,7 +71,7 @@ fn find_member(directory: &Path) -> Option<PathBuf> {
         .into_iter()
         .chain(below)
         .find(|path| {
-            path.join("snap/db").exists() || has_file(&path.join("wal"), "wal") || has_file(path, "wal")
+            path.join("snap/db").is_file() || has_file(&path.join("wal"), "wal") || has_file(path, "wal")
         })
 }
 

@@ -1,6 +1,7 @@
 //! Identity of a data directory: a random number, durable before the node sends its first message, and never
 //! reused (R44). `identity_file.rs` has the format.
 
+use raftkv_protocol::internal::shell_word;
 use raftkv_protocol::{ClusterVersion, NodeId, NodeName};
 use thiserror::Error;
 
@@ -15,7 +16,8 @@ pub enum IdentityError {
     File(#[from] SmallFileError),
     /// The directory belongs to another node.
     #[error(
-        "the data directory belongs to {found}, and this node was started as {expected}: use --id {found}, or another --data-dir"
+        "the data directory belongs to {found}, and this node was started as {expected}: use --id {}, or another --data-dir",
+        shell_word(&*found.0)
     )]
     OtherName {
         /// Name in the file.

@@ -16,6 +16,7 @@ mod roster;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::shell_operand;
 use raftkv_protocol::{Address, ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName};
 use raftkv_raft as raft;
 use raftkv_raft::simulation::{mutant, planted};
@@ -246,7 +247,7 @@ impl Membership {
     #[doc(hidden)]
     pub fn command_to_admit(&self, name: &NodeName) -> String {
         let verb = self.named(name).map_or("add", |_| "replace");
-        format!("kvctl member {verb} {name}")
+        format!("kvctl member {verb} {}", shell_operand(&name.0))
     }
 
     /// Was this identity a member and removed?

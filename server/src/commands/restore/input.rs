@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
+use raftkv_protocol::internal::shell_word;
 use raftkv_tls::encryption::{SecretKeys, Unlocked};
 
 /// The clear content of a file, and the hash of all that was read from it.
@@ -54,7 +55,7 @@ pub(super) fn open(path: &Path, key_files: &[PathBuf]) -> io::Result<BufReader<H
 fn no_file(what: &str, path: &Path) -> io::Error {
     io::Error::other(format!(
         "it is {what}, not a file. If it holds an archive, run `kvctl archive extract {} FILE`, and restore that file",
-        path.display()
+        shell_word(path)
     ))
 }
 

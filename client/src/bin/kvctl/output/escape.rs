@@ -1,9 +1,9 @@
 //! Escaping of bytes, so that they fit on one line and stay distinguishable. Listings print keys and values
 //! this way, and `txn` reads it between quotes.
 
-use std::ffi::OsStr;
 use std::fmt::{self, Display, Formatter, Write};
 
+use raftkv_protocol::internal::is_control;
 use serde_json::Value;
 
 /// Formats bytes as text without tabs and newlines: `\t`, `\n`, `\r`, `\\`, and `\xNN` for other control
@@ -30,20 +30,6 @@ pub(crate) fn for_terminal(bytes: &[u8]) -> String {
     text
 }
 
-/// Quotes a word for a shell.
-pub(crate) fn quoted(word: &OsStr) -> String {
-    let bytes = word.as_encoded_bytes();
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-./:,@".contains(byte);
-    let text = escaped(bytes).to_string();
-    if !bytes.is_empty() && bytes.iter().all(is_plain) {
-        text
-    } else if text.as_bytes() == bytes {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    } else {
-        format!("$'{}'", bytes.escape_ascii())
-    }
-}
-
 /// Formats JSON on one line, with `\uXXXX` also for the control characters that JSON allows in strings.
 pub(crate) fn json_text(value: &Value) -> String {
     let plain = value.to_string();
@@ -58,11 +44,6 @@ pub(crate) fn json_text(value: &Value) -> String {
         }
     }
     text
-}
-
-/// Reports whether the character controls a terminal, separates lines, or changes the direction of later text.
-fn is_control(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 struct Escaped<'a>(&'a [u8]);

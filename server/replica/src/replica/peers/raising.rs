@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::shell_operand;
 use raftkv_protocol::{Address, Answer, ClusterVersion, ErrorCode, Member, NodeId, Response, VersionMessage};
 use raftkv_raft::simulation::{mark, mutant};
 use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
@@ -89,7 +90,8 @@ impl Raise {
                 None if is_alive => format!("{name} reports no version above 1 (upgrade it)"),
                 None => format!(
                     "{name} does not answer (start it, or wait until it has rejoined; if it is gone for good, run \
-                     `kvctl member remove {name}`)"
+                     `kvctl member remove {}`)",
+                    shell_operand(&name.0)
                 ),
             }
         };

@@ -21,6 +21,7 @@ mod stand_in;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftkv_protocol::internal::shell_operand;
 use raftkv_protocol::internal::{FoundRows, Pieces, WantedRows};
 use raftkv_protocol::{NodeId, Repair, RepairKind, RepairStep};
 use raftkv_raft::internal::transfer_to_any;
@@ -437,7 +438,7 @@ impl StateRepair {
         format!(
             "{why}. It keeps voting, and its log grows: check the machine, and replace the node (kvctl member \
              replace {}) with an empty one. Keep its files until that command has succeeded",
-            core.config.introduction.name
+            shell_operand(&core.config.introduction.name.0)
         )
     }
 }

@@ -3,6 +3,7 @@
 //! Each message has at most four sentences: what has happened, whether data is at risk, and what to do next. None of them
 //! advises deleting the directory, because it may hold the newest data.
 
+use raftkv_protocol::internal::shell_word;
 use raftkv_protocol::internal::{FenceCause, Reason};
 use raftkv_protocol::{Address, ClusterId, NodeName};
 use raftkv_raft::Index;
@@ -41,8 +42,9 @@ impl Fence {
         );
         let advice = format!(
             "This directory can have acknowledged writes that the new cluster lacks, so keep it. To use the machine again, \
-             start it with another, empty directory and --join {address}. If the new cluster was a mistake, stop it \
-             instead, and run `raftkv resume --data-dir DIR` on each fenced node"
+             start it with another, empty directory and --join {}. If the new cluster was a mistake, stop it \
+             instead, and run `raftkv resume --data-dir DIR` on each fenced node",
+            shell_word(address.to_string())
         );
         Fence::new(cluster, FenceCause::Superseded, &evidence, &advice)
     }

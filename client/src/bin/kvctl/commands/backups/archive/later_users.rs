@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::shell_word;
 use raftkv_protocol::{Password, Permission, SigningKey, StoredToken, format_utc};
 use raftkv_tls::encryption::SecretKeys;
 use serde::de::DeserializeOwned;
@@ -11,7 +12,6 @@ use serde::de::DeserializeOwned;
 use super::files::Segments;
 use super::plan::Point;
 use super::storage::{Listed, Storage};
-use crate::output::escape::quoted;
 use crate::output::progress;
 
 /// Number of segments that the search reads before it turns to older ones.
@@ -110,7 +110,7 @@ fn command(action: &str, names: &[&String]) -> String {
         .iter()
         .any(|name| name.starts_with('-'))
         .then(|| "--".to_owned());
-    let names = names.iter().map(|name| quoted(name.as_ref()));
+    let names = names.iter().map(shell_word);
     format!(
         "kvctl {action} {}",
         Vec::from_iter(dashes.into_iter().chain(names)).join(" ")

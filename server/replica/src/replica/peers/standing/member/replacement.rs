@@ -19,6 +19,7 @@
 use std::collections::BTreeMap;
 
 use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::internal::shell_operand;
 use raftkv_protocol::{ClusterVersion, Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, ChangeError, RoleName, Term, Time};
@@ -104,7 +105,8 @@ fn limit_reached(core: &Core, now: Time, name: &NodeName) -> Option<String> {
     (count >= MAX_REPLACEMENTS && !mutant("rejoin_without_limit")).then(|| {
         format!(
             "{name} has lost its data again after {count} automatic replacements within 24 hours, so the repair has \
-             stopped: check its disk and its volume, then run: kvctl member replace {name}"
+             stopped: check its disk and its volume, then run: kvctl member replace {}",
+ shell_operand(&name.0)
         )
     })
 }
@@ -141,8 +143,9 @@ fn obstacle(
     let other = current.member(raft::NodeId(other?.new.0))?;
     planted!("two_rejoins_at_once" => return None);
     Some(format!(
-        "the replacement of {} has to end first; if it does not, run: kvctl member replace {name}",
-        other.name
+        "the replacement of {} has to end first; if it does not, run: kvctl member replace {}",
+        other.name,
+        shell_operand(&name.0)
     ))
 }
 
