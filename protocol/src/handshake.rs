@@ -53,6 +53,10 @@ pub const FOLDERS: u64 = 1024;
 /// of [`KNOWN_FEATURES`].
 pub const EXPIRING_LOGINS: u64 = 1 << 14;
 
+/// Feature bit: only the users of the cluster keep strangers out of the listener, so authentication must stay enabled.
+/// That depends on its settings, so the bit is no part of [`KNOWN_FEATURES`].
+pub const NEEDS_USERS: u64 = 1 << 15;
+
 /// Feature bit: the listener understands [`RejoinMessage`](crate::RejoinMessage).
 pub const REJOINS: u64 = 1 << 16;
 

@@ -288,7 +288,7 @@ impl Config {
         let access_without_tls = flags.tls.access.clone().filter(|_| tls.is_none());
         let is_open =
             !trust.has_peer_tls(tls.is_some()) && !endpoints.listen.iter().all(HostPort::is_loopback);
-        if flags.tls.access.is_some() && is_open {
+        if flags.tls.access.is_some() && is_open && !trust.trusted_network {
             return Err(ConfigError::AccessWithoutAuthority);
         }
         if !endpoints.join.is_empty() && !flags.peers.is_empty() {

@@ -1,7 +1,7 @@
 //! The users of the cluster as this node has applied them, for all threads that admit requests.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use raftkv_protocol::{Failure, Guard, Header, LeaseId, LeaseQuery, Owner, RateLimit, Request, Response};
@@ -40,6 +40,8 @@ pub(super) async fn pass_barrier(node: &impl NodeAccess) -> Result<Header, Failu
 #[derive(Debug, Default)]
 pub(crate) struct Users {
     applied: watch::Sender<Arc<Applied>>,
+    /// See [`Users::require`].
+    are_required: AtomicBool,
     pub(crate) passwords: Passwords,
     pub(crate) login_expiry: LoginExpiry,
     pub(super) key_renewal: KeyRenewal,
@@ -67,6 +69,16 @@ pub(crate) struct Applied {
 }
 
 impl Users {
+    /// States that nothing but the users keeps strangers out of this node. While it knows of none, it serves only
+    /// clients with a certificate.
+    pub(crate) fn require(&self) {
+        self.are_required.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn are_required(&self) -> bool {
+        self.are_required.load(Ordering::Acquire)
+    }
+
     /// Publishes the state of the node. Only new users wake the subscribers.
     pub(crate) fn publish(&self, node: &Replica, now: Time) {
         if let Some(store) = node.store() {

@@ -4,7 +4,13 @@ use std::io::{self, Write};
 
 use crate::config::{Config, Describe, Invocation, Setting, Source, grammar};
 use crate::error::ServerError;
-use crate::startup::{ServerSettings, check_files};
+use crate::startup::{ServerSettings, check_settings};
+
+/// Only a start can find out whether the cluster has users.
+const NEEDS_USERS: &str = "\
+# This node starts only if its cluster has users (`kvctl auth status`). If not, it needs --access,
+# --tls-client-certificates required, or --trusted-network.
+";
 
 /// Failure of a subcommand that describes the program or its settings.
 #[derive(Debug, thiserror::Error)]
@@ -34,7 +40,9 @@ pub fn run_describe(describe: &Describe, invocation: &Invocation) -> Result<(), 
             print(lines.as_bytes())?;
             if *check {
                 let settings = config.and_then(|config| ServerSettings::new(&config, Some(invocation)));
-                check_files(&settings.map_err(ServerError::from)?.network)?;
+                if check_settings(&settings.map_err(ServerError::from)?)?.needs_users() {
+                    print(NEEDS_USERS.as_bytes())?;
+                }
                 print(b"# The settings are valid.\n")?;
             }
         }

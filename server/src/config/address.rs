@@ -53,6 +53,12 @@ impl HostPort {
         self.host == "localhost" || self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
+    /// Returns whether the host has only loopback addresses. It waits for the resolver if the host is a name.
+    pub(crate) fn resolves_to_loopback(&self) -> bool {
+        let resolved = (&*self.host, self.port).to_socket_addrs();
+        resolved.is_ok_and(|mut all| all.all(|address| address.ip().to_canonical().is_loopback()))
+    }
+
     /// Do two listeners at these addresses exclude each other?
     pub(super) fn collides_with(&self, other: &HostPort) -> bool {
         let is_same_host = self.host == other.host || self.is_unspecified() || other.is_unspecified();

@@ -5,6 +5,20 @@ use thiserror::Error;
 
 use super::{HostPort, InvalidAddress};
 
+const TRUSTED_NETWORK: &str =
+    "or set --trusted-network (RAFTKV_TRUSTED_NETWORK=true) if you trust everybody who can connect";
+
+/// The image listens on every interface, and cannot see to whom its ports are published. `packaging/release` names the
+/// registry.
+fn container_advice() -> String {
+    format!(
+        ". This runs a container that is published only to its own machine:\n  docker run -e \
+         RAFTKV_TRUSTED_NETWORK=true -p 127.0.0.1:8080:8080 -v raftkv:/var/lib/raftkv {}raftkv:{}",
+        option_env!("IMAGE_PREFIX").unwrap_or_default(),
+        env!("CARGO_PKG_VERSION")
+    )
+}
+
 /// Missing, contradictory or malformed flags.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[allow(missing_docs)]
@@ -104,9 +118,24 @@ pub enum ConfigError {
     NoAuthorityForNodes,
     #[error(
         "--access without TLS needs a loopback address for --listen, because everybody who reaches that port can \
-         act as a node: enable TLS with --tls-cert, --tls-key and --tls-ca"
+         act as a node: enable TLS with --tls-cert, --tls-key and --tls-ca, {TRUSTED_NETWORK}"
     )]
     AccessWithoutAuthority,
+    #[error(
+        "without TLS, other machines could read and change all data at {addresses}: set --tls-cert, --tls-key and \
+         --tls-ca, {TRUSTED_NETWORK}{}",
+        if *is_every_interface { container_advice() } else { String::new() }
+    )]
+    OpenWithoutTls {
+        addresses: String,
+        is_every_interface: bool,
+    },
+    #[error(
+        "the cluster has no users, so other machines could read and change all data at {addresses}: require client \
+         certificates (--tls-ca, and --tls-client-certificates required) or set --access, at least until `kvctl auth \
+         setup` has run, {TRUSTED_NETWORK}"
+    )]
+    OpenWithoutLogin { addresses: String },
     #[error(
         "--tls-crl lists certificates that an authority has revoked: name the authority with --tls-ca, too"
     )]

@@ -1,5 +1,6 @@
 //! The configuration file: TOML without tables, with the names of the flags as keys.
 
+use std::any::TypeId;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read};
@@ -69,9 +70,11 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
 fn values(definition: &Arg, value: &DeValue<'_>, directory: &Path) -> Result<Vec<OsString>, String> {
     let name = name_of(definition);
     let is_path = definition.get_value_hint() == ValueHint::AnyPath;
+    let is_switch = definition.get_value_parser().type_id() == TypeId::of::<bool>();
     let single = |value: &DeValue<'_>| match value {
         DeValue::String(text) if is_path && !text.is_empty() => Ok(directory.join(&**text).into()),
         DeValue::String(text) => Ok(OsString::from(&**text)),
+        DeValue::Boolean(value) if is_switch => Ok(value.to_string().into()),
         DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
             .map(|number| number.to_string().into())
             .map_err(|error| format!("invalid value for {name}: {error}")),

@@ -374,8 +374,8 @@ Examples:
     server --id node2 --http :8081 --peers node1,node3
     server --id node3 --http :8082 --peers node1,node2
 
-  The first of three machines:
-    server --id n1 --listen 10.0.0.1:7001 --http 10.0.0.1:8080 \\
+  The first of three machines, in a network that needs no TLS:
+    server --id n1 --listen 10.0.0.1:7001 --http 10.0.0.1:8080 --trusted-network \\
            --peers n2=10.0.0.2:7001,n3=10.0.0.3:7001 --data-dir /var/lib/raftkv
 
   One more node for a running cluster, admitted with `kvctl member add node4`:
@@ -447,6 +447,7 @@ fn is_word(name: &str) -> bool {
 
 struct LongName {
     name: String,
+    /// The next argument can be its value.
     takes_value: bool,
 }
 
@@ -459,7 +460,7 @@ fn long_names() -> Vec<LongName> {
         .filter_map(|argument| {
             Some(LongName {
                 name: argument.get_long()?.to_owned(),
-                takes_value: argument.get_action().takes_values(),
+                takes_value: argument.get_action().takes_values() && !argument.is_require_equals_set(),
             })
         })
         .collect()

@@ -4,8 +4,8 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, ValueEnum};
+use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
+use clap::{ArgAction, Args, ValueEnum};
 use raftkv_tls::Checks;
 
 use super::{ConfigError, EtcdPorts, NetworkSettings};
@@ -54,6 +54,22 @@ pub struct NodeTrustFlags {
     /// with ECDHE and AES-GCM or ChaCha20, which are all that raftkv has
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
     pub tls_cipher_suites: Vec<String>,
+
+    /// Trust everybody who can reach this node. Without this flag, an address of --listen or --http beyond loopback
+    /// needs TLS, and also required client certificates, --access or the users of `kvctl auth setup`. As a variable
+    /// or in the file, its value is true or false.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        action = ArgAction::Set,
+        value_parser = BoolishValueParser::new(),
+        num_args = 0..=1,
+        require_equals = true,
+        default_value_t = false,
+        default_missing_value = "true",
+        hide_possible_values = true
+    )]
+    pub trusted_network: bool,
 
     /// Further rules of `server etcd`; `None`: the program runs with its own flags.
     #[arg(skip)]

@@ -228,7 +228,7 @@ impl NodeLoop {
             self.store.set_pressure(active, store.budget().memtable_bytes());
         }
         self.report_repairs(now);
-        self.look_whether_ready(now);
+        self.look_whether_ready(now)?;
         self.answer_refusals(now);
         // Before the messages, because no caller should wait for a notice of the commit that answers it.
         self.answers.flush();

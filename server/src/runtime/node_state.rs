@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use raftkv_protocol::{ClusterVersion, Header, MemberId, NodeId, Revision};
@@ -16,7 +16,7 @@ use crate::internal::Restart;
 use crate::membership::FIRST_EPOCH;
 use crate::metrics::Refusals;
 use crate::store::Store;
-use crate::transport::Tunnels;
+use crate::transport::{NodeContext, Tunnels};
 
 /// The node's knowledge of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,6 +57,8 @@ impl Leader {
 pub(crate) struct NodeState {
     leader: watch::Sender<Leader>,
     pub(crate) users: Arc<Users>,
+    /// It is set before the event loop starts.
+    pub(crate) context: OnceLock<Arc<NodeContext>>,
     pub(crate) tunnels: Arc<Tunnels>,
     pub(crate) refusals: Refusals,
     /// Number of the connections of native clients, and of the nodes that have forwarded a request.

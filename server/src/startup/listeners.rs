@@ -11,8 +11,7 @@ use super::more_listeners::AllListeners;
 use super::storage::full_path;
 use crate::config::{Config, HostPort, NetworkSettings};
 use crate::error::ServerError;
-use crate::http::Bound;
-use crate::transport::{Exposure, Port, PortTls};
+use crate::transport::PortTls;
 
 /// Maximum number of connections that wait to be accepted. With a short queue, simultaneous clients lose
 /// their first packet and retry a second later. The system may enforce a lower limit (`net.core.somaxconn`).
@@ -143,16 +142,11 @@ pub(super) fn announce(
         tracing::info!(%probes, "probes and metrics are served without TLS at this address, to everyone who \
              can reach it");
     }
-    if network.tls.is_none() && network.access_file.is_some() && tls.nodes.is_none() {
+    if tls.exposure.is_trusted {
+        tracing::info!("the network is trusted, so other machines may connect without TLS or a login");
+    } else if network.access_file.is_some() && tls.nodes.is_none() {
         tracing::warn!(
-            "--access without TLS: tokens are accepted only from this machine, and any program on it can act \
-             as a node on the port of --listen"
-        );
-    }
-    if let Some(addresses) = tls.exposure.plain() {
-        tracing::warn!(
-            addresses,
-            "other machines can connect without TLS: run this server only in a trusted network"
+            "--access without TLS: any program on this machine can act as a node on the port of --listen"
         );
     }
     match &network.tls {
@@ -165,33 +159,13 @@ pub(super) fn announce(
         _ if tls.exposure.is_empty() => {
             let flags = match settings.requests.etcd_metrics {
                 Some(_) => "--listen-client-urls and --listen-peer-urls",
-                None => "--http [::]:8080 --listen HOST:PORT",
+                None => "--http [::]:8080 --listen HOST:PORT, with TLS or --trusted-network",
             };
             tracing::info!("only this machine can connect; to serve others, set addresses: {flags}");
         }
-        // The node warns when it is ready, if the cluster has no users.
         Some(_) => tracing::info!("connections use TLS, and clients need no certificate"),
         None => {}
     }
-}
-
-/// Returns the addresses that other machines can reach, with their protection.
-pub(super) fn exposure(all: &AllListeners, tls: &PortTls) -> Exposure {
-    let native = all
-        .native
-        .iter()
-        .map(|listener| (Port::Native, listener, tls.of_native_port()));
-    let http = all.http.iter().filter_map(|socket| match &socket.bound {
-        Bound::Tcp(listener) => {
-            let needs_tls = socket.has_tls && !tls.etcd.is_also_plain(listener.local_addr().ok()?);
-            Some((Port::Http, listener, tls.of_http_port(needs_tls)))
-        }
-        Bound::Unix(_) => None,
-    });
-    let both = native.chain(http);
-    Exposure::of(
-        both.filter_map(|(port, listener, protection)| Some((port, listener.local_addr().ok()?, protection))),
-    )
 }
 
 #[cfg(test)]

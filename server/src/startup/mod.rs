@@ -6,6 +6,7 @@
 //! shared_settings.rs those that the members compare
 //! listeners.rs      binds the ports
 //! more_listeners.rs binds their further addresses, and unix sockets
+//! exposure.rs       refuses addresses that would be open to strangers
 //! storage.rs        opens the data directory, by the loop of `life`
 //! damage.rs         explains errors that come from damaged files
 //! etcd_data.rs      refuses directories and snapshots of etcd
@@ -17,6 +18,7 @@
 
 pub(crate) mod damage;
 pub(crate) mod etcd_data;
+mod exposure;
 mod fence;
 pub(crate) mod listeners;
 mod more_listeners;
@@ -30,6 +32,6 @@ pub(crate) mod systemd;
 
 pub use listeners::Listeners;
 pub use server::{Server, ServerHandle, run, run_flags, run_invocation};
-pub(crate) use server::{check_files, run_with};
+pub(crate) use server::{check_settings, run_with};
 pub(crate) use settings::{ServerSettings, StorageSettings};
 pub(crate) use signals::StopSignals;

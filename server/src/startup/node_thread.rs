@@ -130,6 +130,7 @@ fn assemble(setup: NodeSetup) -> Result<Parts, ServerError> {
     let (settings, mut storage, event_queue) = (setup.settings, setup.storage, setup.event_queue);
     let (clock, context) = (Clock::start(), Arc::new(setup.context));
     let local_events = Rc::new(LocalEvents::beside(&event_queue));
+    setup.calls.state.context.get_or_init(|| context.clone());
     context.set_former_members(storage.former_members());
     let mut log_events = LogEventWriter::new(full_path(storage.disk.path()));
     if let Some(membership) = &storage.membership {

@@ -14,7 +14,7 @@ use super::more_listeners::AllListeners;
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::storage::{self, Occasion, Storage};
-use super::{ServerSettings, damage, systemd};
+use super::{ServerSettings, damage, exposure, systemd};
 use crate::access::{AccessFile, Periods, Users};
 use crate::config::endpoints::{check_join, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings, RequestSettings};
@@ -25,7 +25,7 @@ use crate::logging::{check_system_clock, flush_logging};
 use crate::queues::{EventQueue, LoopEvent};
 use crate::replica::DataLoss;
 use crate::runtime::{Leaving, MemoryBudget, NodeHandle, Stop, reply_batch};
-use crate::transport::{FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
+use crate::transport::{Exposure, FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
 use crate::workers::wait_for_space;
 
 /// Starts servers.
@@ -109,9 +109,12 @@ impl Server {
             .store(settings.ends_when_removed, Ordering::Release);
         prepare_logins(&settings, &state.users);
         let mut tls = PortTls::new(network, access.as_ref(), &state.users)?;
+        tls.exposure = exposure::checked(&settings, &tls)?;
+        if tls.exposure.needs_users() {
+            state.users.require();
+        }
         let mut listeners = AllListeners::bind(listeners, &network.endpoints, tls.clients.is_some())?;
         listeners.native.retain(|_| !tls.etcd.has_no_peer_port);
-        tls.exposure = listeners::exposure(&listeners, &tls);
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
         listeners::announce(&settings, native, http, probes, (&listeners, &tls));
         let mut storage = storage::open_for(&settings.storage, occasion)?;
@@ -234,10 +237,11 @@ impl Drop for ServerHandle {
     }
 }
 
-/// Reads the certificates and permissions as a start does, without using ports or the data directory.
-pub(crate) fn check_files(network: &NetworkSettings) -> Result<(), ServerError> {
-    PortTls::new(network, None, &Arc::default())?;
-    open_access_file(network).map(drop)
+/// Checks the certificates, permissions and addresses as a start does, without using ports or opening the data directory.
+pub(crate) fn check_settings(settings: &ServerSettings) -> Result<Exposure, ServerError> {
+    let tls = PortTls::new(&settings.network, None, &Arc::default())?;
+    open_access_file(&settings.network)?;
+    Ok(exposure::checked(settings, &tls)?)
 }
 
 fn open_access_file(network: &NetworkSettings) -> Result<Option<Arc<AccessFile>>, ServerError> {

@@ -1,77 +1,89 @@
-//! The exposure of the ports of this node to other machines, for the log and the warnings of the status.
+//! Decides whether a node may listen at its addresses. An address beyond loopback needs TLS, and a rule that keeps
+//! strangers out: required certificates, an access file, or the users of the cluster. `--trusted-network` lifts both.
+//!
+//! Only the users are not known from the settings. They can be in the log, or at other members after the loss of a disk.
+//! So a node that depends on them starts, and three rules cover the case that they are missing:
+//!
+//! - The node serves only clients with a certificate while it knows of no users (`access/caller.rs`).
+//! - Its start fails as soon as it has caught up, and has found none (`runtime/node_loop/reports.rs`).
+//! - No member accepts `auth disable` while this node answers (`login_survey.rs`).
 
-use std::net::SocketAddr;
-
-use raftkv_protocol::RuleSource;
+use crate::config::{ConfigError, HostPort};
 
 /// The protection of an address by TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protection {
+    /// The address has no TLS, or lets anybody act as a node.
     None,
-    /// Neither clients nor nodes need a certificate.
-    Unverified,
     /// Clients need no certificate.
     Encryption,
     /// Every connection needs a certificate of the authority.
     Certificates,
 }
 
-/// The port of an address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Port {
-    Native,
-    Http,
+/// An address that other machines can reach.
+#[derive(Clone, Debug)]
+pub(crate) struct Reachable {
+    /// The flag that names the address.
+    pub(crate) flag: &'static str,
+    pub(crate) address: HostPort,
+    pub(crate) protection: Protection,
 }
 
-/// The addresses that other machines can reach.
+/// The facts of the settings that decide. The port of `--probes` is open to all, and is no part of them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Exposure(Vec<(Port, SocketAddr, Protection)>);
+pub(crate) struct Exposure {
+    pub(crate) addresses: Vec<Reachable>,
+    pub(crate) has_access_file: bool,
+    /// The operator trusts everybody who can reach the addresses.
+    pub(crate) is_trusted: bool,
+}
+
+/// The knowledge about the users of the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Authentication {
+    /// It is enabled, or may turn out to be.
+    Possible,
+    Disabled,
+}
 
 impl Exposure {
-    /// Selects from all addresses of the node.
-    pub(crate) fn of(addresses: impl IntoIterator<Item = (Port, SocketAddr, Protection)>) -> Exposure {
-        let is_exposed = |address: &SocketAddr| !address.ip().to_canonical().is_loopback();
-        let all = addresses.into_iter();
-        Exposure(all.filter(|(_, address, _)| is_exposed(address)).collect())
-    }
-
     /// Returns whether only this machine can connect.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.addresses.is_empty()
     }
 
-    /// Lists the addresses without TLS; `None`: there are none.
-    pub(crate) fn plain(&self) -> Option<String> {
-        self.list(|_, protection| protection == Protection::None)
-    }
-
-    /// Describes how other machines can read and change all data under these rules; `None`: they can not.
-    pub(crate) fn warning(&self, rules: RuleSource) -> Option<String> {
-        if rules == RuleSource::None {
-            let addresses = self.list(|_, protection| protection != Protection::Certificates)?;
-            return Some(format!(
-                "other machines can read and change all data without a login, at {addresses}: require \
-                 certificates with --tls-ca, or use TLS and `kvctl auth enable`, or keep the ports in a trusted network"
-            ));
+    /// Checks that no stranger can read or change data.
+    ///
+    /// # Errors
+    /// The open addresses, and the ways to continue.
+    pub(crate) fn check(&self, authentication: Authentication) -> Result<(), ConfigError> {
+        if self.is_trusted {
+            return Ok(());
         }
-        let addresses = self.list(|port, protection| {
-            port == Port::Native && matches!(protection, Protection::None | Protection::Unverified)
-        })?;
-        Some(format!(
-            "other machines can pose as a node, and so read and change all data, at {addresses}: set --tls-cert, \
-             --tls-key and --tls-ca, or let only nodes reach that port"
-        ))
+        if let Some(addresses) = self.list(Protection::None) {
+            let is_every_interface = self.addresses.iter().all(|one| one.address.is_unspecified());
+            return Err(ConfigError::OpenWithoutTls {
+                addresses,
+                is_every_interface,
+            });
+        }
+        match self.list(Protection::Encryption) {
+            Some(addresses) if !self.has_access_file && authentication == Authentication::Disabled => {
+                Err(ConfigError::OpenWithoutLogin { addresses })
+            }
+            _ => Ok(()),
+        }
     }
 
-    fn list(&self, is_wanted: impl Fn(Port, Protection) -> bool) -> Option<String> {
-        let wanted = self
-            .0
-            .iter()
-            .filter(|(port, _, protection)| is_wanted(*port, *protection));
-        let named = wanted.map(|(port, address, _)| match port {
-            Port::Native => format!("--listen {address}"),
-            Port::Http => format!("--http {address}"),
-        });
+    /// Returns whether the node is open unless its cluster has users.
+    pub(crate) fn needs_users(&self) -> bool {
+        self.check(Authentication::Disabled).is_err()
+    }
+
+    fn list(&self, protection: Protection) -> Option<String> {
+        let wanted = self.addresses.iter().filter(|one| one.protection == protection);
+        let named = wanted.map(|one| format!("{} {}", one.flag, one.address));
         named.reduce(|list, next| format!("{list}, {next}"))
     }
 }
@@ -80,27 +92,47 @@ impl Exposure {
 mod tests {
     use super::*;
 
-    #[test]
-    fn an_address_is_open_unless_it_is_local_or_needs_a_certificate_or_a_login() {
-        use Protection::{Certificates, Encryption};
-        for (port, address, protection, without_rules, with_rules) in [
-            (Port::Native, "127.0.0.1:1", Protection::None, false, false),
-            (Port::Http, "[::ffff:127.0.0.1]:1", Protection::None, false, false),
-            (Port::Native, "192.0.2.1:1", Protection::None, true, true),
-            (Port::Http, "[::]:1", Protection::None, true, false),
-            (Port::Native, "0.0.0.0:1", Protection::Unverified, true, true),
-            (Port::Native, "0.0.0.0:1", Encryption, true, false),
-            (Port::Http, "[::]:1", Encryption, true, false),
-            (Port::Native, "[::]:1", Certificates, false, false),
-            (Port::Http, "[::]:1", Certificates, false, false),
-        ] {
-            let exposure = Exposure::of([(port, address.parse().expect("an address"), protection)]);
-            let is_open = |rules| exposure.warning(rules).is_some_and(|text| text.contains(address));
-            assert_eq!(
-                [RuleSource::None, RuleSource::File, RuleSource::Users].map(is_open),
-                [without_rules, with_rules, with_rules],
-                "{port:?} {address} {protection:?}"
-            );
+    fn exposure(protections: &[Protection]) -> Exposure {
+        let reachable = |(port, &protection)| Reachable {
+            flag: "--http",
+            address: HostPort {
+                host: "192.0.2.1".to_owned(),
+                port,
+            },
+            protection,
+        };
+        Exposure {
+            addresses: (1..).zip(protections).map(reachable).collect(),
+            ..Exposure::default()
         }
+    }
+
+    #[test]
+    fn an_address_needs_tls_and_one_rule_for_clients_unless_its_network_is_trusted() {
+        use Protection::{Certificates, Encryption};
+        for (protections, without_rules, with_rules) in [
+            (&[][..], true, true),
+            (&[Certificates], true, true),
+            (&[Certificates, Encryption], false, true),
+            (&[Certificates, Protection::None], false, false),
+        ] {
+            let mut exposure = exposure(protections);
+            assert_eq!(exposure.needs_users(), !without_rules, "{protections:?}");
+            assert_eq!(exposure.check(Authentication::Possible).is_ok(), with_rules);
+            exposure.has_access_file = true;
+            assert_eq!(exposure.check(Authentication::Disabled).is_ok(), with_rules);
+            (exposure.has_access_file, exposure.is_trusted) = (false, true);
+            assert_eq!(exposure.check(Authentication::Disabled), Ok(()));
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_only_the_open_addresses() {
+        use Protection::{Certificates, Encryption};
+        let addresses = "--http 192.0.2.1:1, --http 192.0.2.1:3".to_owned();
+        assert_eq!(
+            exposure(&[Encryption, Certificates, Encryption]).check(Authentication::Disabled),
+            Err(ConfigError::OpenWithoutLogin { addresses })
+        );
     }
 }

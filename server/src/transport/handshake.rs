@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
     Availability, EXPIRING_LOGINS, Foreign, FrameDecoder, FrameError, HandshakeReply, Hello, KNOWN_FEATURES,
-    Listener, NodeId, PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode, RuleSource, Speaker,
-    Welcome, decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello_line, negotiate,
-    write_frame,
+    Listener, NEEDS_USERS, NodeId, PROTOCOL_VERSIONS, Proof, ProtocolError, Rejection, RejectionCode,
+    RuleSource, Speaker, Welcome, decode_handshake_reply, decode_hello, encode_handshake_reply,
+    encode_hello_line, negotiate, write_frame,
 };
 use raftkv_tls::Stream;
 use thiserror::Error;
@@ -213,12 +213,12 @@ fn proof(context: &Arc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof
 }
 
 fn listener(context: &NodeContext, availability: Availability, proof: Proof) -> Listener {
+    let bit = |feature, is_set| if is_set { feature } else { 0 };
     Listener {
         versions: PROTOCOL_VERSIONS,
-        features: match context.users.login_expiry.is_set() {
-            true => KNOWN_FEATURES | EXPIRING_LOGINS,
-            false => KNOWN_FEATURES,
-        },
+        features: KNOWN_FEATURES
+            | bit(EXPIRING_LOGINS, context.users.login_expiry.is_set())
+            | bit(NEEDS_USERS, context.users.are_required()),
         cluster: context.cluster(),
         node: context.identity,
         epoch: context.epoch(),

@@ -28,9 +28,9 @@
 //! links.rs         when an outgoing link ends
 //! liveness.rs      whether the machine of a client has vanished
 //! probes.rs        whether silent members run
-//! login_survey.rs  whether all members let logins expire
+//! login_survey.rs  whether members let logins expire, or need users
 //! top_survey.rs    the load of the other members
-//! exposure.rs      what other machines can do at the ports
+//! exposure.rs      whether the node may listen at its addresses
 //! tunnels.rs       native connections that arrive at the HTTP port
 //! ```
 
@@ -65,10 +65,10 @@ pub(crate) use arrival::receiver;
 pub(crate) use connection_limit::{Claim, ConnectionLimit, Place, RESERVED, SPARED, Slot, Usage};
 pub(crate) use credentials::credentials;
 pub(crate) use dial::Dialer;
-pub(crate) use exposure::{Exposure, Port, Protection};
+pub(crate) use exposure::{Authentication, Exposure, Protection, Reachable};
 pub(crate) use forward_link::{Forward, ForwardLinks};
 pub(crate) use inquiry::inquire;
-pub(crate) use login_survey::survey_login_expiry;
+pub(crate) use login_survey::{members_that_need_users, survey_login_expiry};
 pub(crate) use node_context::{Identity, NodeContext};
 pub(crate) use open_files::{FileBudget, FilePermit};
 pub(crate) use peer_link::PeerLinks;

@@ -5,15 +5,16 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftkv_protocol::{
     Address, AdmittedSizes, Answer, Availability, ClusterId, HistoryEpoch, Limits, Member, NodeId, NodeName,
-    Response, RuleSource, Speaker,
+    Response, Speaker,
 };
 use tokio::sync::watch;
 
+use super::Authentication;
 use super::inquiry::Inquiries;
 use super::port_tls::PortTls;
 use super::tls::Tls;
 use crate::access::{AccessFile, Users};
-use crate::config::{Bounds, RequestSettings};
+use crate::config::{Bounds, ConfigError, RequestSettings};
 use crate::membership::{FIRST_EPOCH, Membership};
 
 /// Maximum number of nodes whose address is remembered; no cluster has that many.
@@ -25,8 +26,8 @@ const FILE_IGNORED: &str =
 const CERTIFICATES_INVALID: &str = "the changed certificate files can not be used, so the previous ones remain in force, \
     new revocations have no effect, and the next start fails: see the log of the node";
 
-const PORT_UNPROTECTED: &str = "authentication is enabled without TLS: passwords are not encrypted, and whoever \
-    reaches the native port can pose as a node; set --tls-cert, --tls-key and --tls-ca, or let only nodes reach that port";
+const PORT_UNPROTECTED: &str = "authentication is enabled without TLS, so any program on this machine can pose as a \
+    node: set --tls-cert, --tls-key and --tls-ca, or --trusted-network if you trust them all";
 
 /// Identity and settings of this node, and the addresses of others.
 #[derive(Debug)]
@@ -132,19 +133,22 @@ impl NodeContext {
         }
         let expiring = self.users.expiring(self.access.as_deref());
         info.warnings.extend(expiring.map(|tokens| tokens.to_string()));
-        if has_users && self.tls.is_none() {
+        if has_users && self.tls.is_none() && !self.ports.exposure.is_trusted {
             info.warnings.push(PORT_UNPROTECTED.to_owned());
-        } else if !self.users.may_miss_users() {
-            info.warnings.extend(self.open_ports());
+        }
+        if let Err(error) = self.check_exposure() {
+            let warning =
+                format!("this node refuses clients without a certificate, and its next start fails: {error}");
+            info.warnings.push(warning);
         }
     }
 
-    /// Describes how other machines can read and change all data; `None`: they can not.
-    pub(crate) fn open_ports(&self) -> Option<String> {
-        self.ports.exposure.warning(match &self.access {
-            _ if self.users.is_enabled() => RuleSource::Users,
-            Some(_) => RuleSource::File,
-            None => RuleSource::None,
+    /// Checks the addresses of this node against the users that it knows.
+    pub(crate) fn check_exposure(&self) -> Result<(), ConfigError> {
+        let is_possible = self.users.may_miss_users() || self.users.is_enabled();
+        self.ports.exposure.check(match is_possible {
+            true => Authentication::Possible,
+            false => Authentication::Disabled,
         })
     }
 
@@ -189,8 +193,12 @@ impl NodeContext {
         }
     }
 
+    pub(super) fn members(&self) -> Vec<Member> {
+        self.known().members.clone()
+    }
+
     pub(crate) fn other_members(&self) -> Vec<Member> {
-        let mut members = self.known().members.clone();
+        let mut members = self.members();
         members.retain(|member| member.identity != self.identity);
         members
     }

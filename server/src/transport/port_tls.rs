@@ -72,7 +72,7 @@ impl PortTls {
     pub(crate) fn of_native_port(&self) -> Protection {
         match &self.nodes {
             None => Protection::None,
-            Some(tls) if !tls.checks_nodes() => Protection::Unverified,
+            Some(tls) if !tls.checks_nodes() => Protection::None,
             Some(tls) if tls.node().needs_certificates() => Protection::Certificates,
             Some(_) => Protection::Encryption,
         }
@@ -138,7 +138,7 @@ impl PortTls {
 /// Reports the settings of etcd that leave the native port open, or exclude this node.
 fn check_nodes(tls: &Tls, network: &NetworkSettings) -> Result<(), ConfigError> {
     if !tls.checks_nodes() {
-        if network.access_file.is_some() {
+        if network.access_file.is_some() && !network.trust.trusted_network {
             return Err(ConfigError::AccessWithoutAuthority);
         }
         tracing::warn!(

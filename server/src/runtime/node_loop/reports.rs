@@ -8,6 +8,7 @@ use raftkv_raft::{Index, Time};
 use tracing::info;
 
 use super::NodeLoop;
+use crate::error::ServerError;
 use crate::internal::Input;
 use crate::internal::Restart;
 use crate::metrics::Statistics;
@@ -30,6 +31,8 @@ const SLOW_APPLY: Duration = Duration::from_millis(100);
 #[derive(Debug, Default)]
 pub(super) struct Reports {
     is_ready_reported: bool,
+    /// The node has been admitted to a running cluster since its start.
+    has_joined: bool,
     has_known_leader: std::cell::Cell<bool>,
     /// The last applied entry after the previous batch.
     applied: Option<Index>,
@@ -132,7 +135,10 @@ impl NodeLoop {
         let itself = raftkv_raft::NodeId(self.context.identity.0);
         self.event_counts.count(log_event, itself, SystemTime::now());
         match log_event {
-            LogEvent::Formed(membership) => self.context.join_cluster(membership),
+            LogEvent::Formed(membership) => {
+                self.reports.has_joined = !membership.member(itself).is_some_and(|member| member.voter);
+                self.context.join_cluster(membership);
+            }
             LogEvent::MembersChanged(membership) => {
                 self.context.know_members(membership);
                 self.peers.traffic().keep_members(membership);
@@ -163,13 +169,23 @@ impl NodeLoop {
     }
 
     /// Logs once that the node is ready.
-    pub(super) fn look_whether_ready(&mut self, now: Time) {
+    ///
+    /// # Errors
+    /// When the node needs users. Only now does it know that the cluster has none.
+    pub(super) fn look_whether_ready(&mut self, now: Time) -> Result<(), ServerError> {
         if self.reports.is_ready_reported || now < self.reports.next_look {
-            return;
+            return Ok(());
         }
         self.reports.next_look = now.after(READY_INTERVAL);
         if self.node.status(now).ready {
             self.reports.is_ready_reported = true;
+            match self.context.check_exposure() {
+                // The cluster may just have made this node a voter, and would lose its quorum if that were the second.
+                Err(error) if self.reports.has_joined => {
+                    tracing::error!("this node refuses clients without a certificate: {error}");
+                }
+                checked => checked?,
+            }
             let after_ms = now.since(Time(0)).as_millis();
             // Test containers for etcd wait for the words of the last two fields.
             info!(
@@ -178,11 +194,8 @@ impl NodeLoop {
                 status = "SERVING",
                 "ready: this node serves requests"
             );
-            // Only now does the node know whether the cluster has users.
-            if let Some(warning) = self.context.open_ports() {
-                tracing::warn!("{warning}");
-            }
         }
+        Ok(())
     }
 
     /// Counts a batch that began at this time, if it was slow and has applied entries.
