@@ -16,31 +16,34 @@ x-node: &node
     interval: 5s
     start_period: 60s
 
-x-peers: &peers node1=node1:7001,node2=node2:7001,node3=node3:7001
+x-settings: &settings
+  RAFTKV_PEERS: node1=node1:7001,node2=node2:7001,node3=node3:7001
+  # The nodes have neither TLS nor users, so their ports are published only to this machine.
+  RAFTKV_TRUSTED_NETWORK: "true"
 
 services:
   node1:
     <<: *node
     environment:
+      <<: *settings
       RAFTKV_ID: node1
       RAFTKV_ADVERTISE: node1:7001
-      RAFTKV_PEERS: *peers
     ports: ["127.0.0.1:8080:8080"]
     volumes: ["node1:/var/lib/raftkv"]
   node2:
     <<: *node
     environment:
+      <<: *settings
       RAFTKV_ID: node2
       RAFTKV_ADVERTISE: node2:7001
-      RAFTKV_PEERS: *peers
     ports: ["127.0.0.1:8081:8080"]
     volumes: ["node2:/var/lib/raftkv"]
   node3:
     <<: *node
     environment:
+      <<: *settings
       RAFTKV_ID: node3
       RAFTKV_ADVERTISE: node3:7001
-      RAFTKV_PEERS: *peers
     ports: ["127.0.0.1:8082:8080"]
     volumes: ["node3:/var/lib/raftkv"]
 

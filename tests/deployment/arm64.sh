@@ -77,6 +77,7 @@ check "x86 opens the directory of arm64" eventually has_expected_keys 1
 
 for k in 1 2 3; do stop "node$k"; done
 check "arm64 restores a backup of x86" arm raftkv restore x86.raftkv --id alone --data-dir restored
-start alone "${qemu[@]}" package/usr/bin/raftkv --id alone --data-dir restored --listen 10.0.0.1:7001 --http 10.0.0.1:8080
+start alone "${qemu[@]}" package/usr/bin/raftkv --id alone --data-dir restored --trusted-network \
+    --listen 10.0.0.1:7001 --http 10.0.0.1:8080
 cp backed-up expected
 check "the restored node has the keys" eventually has_expected_keys 1

@@ -61,7 +61,8 @@ enter_private_network() {
 
 # settings_of K: prints the configuration file of the package, edited for machine K of three.
 settings_of() {
-    sed -e "/^id/s/node1/node$1/; s/127.0.0.1/10.0.0.$1/; s/^#peers/peers/" "$repository/packaging/raftkv.toml"
+    sed -e "/^id/s/node1/node$1/; s/127.0.0.1/10.0.0.$1/; s/^#\(peers\|trusted-network\)/\1/" \
+        "$repository/packaging/raftkv.toml"
 }
 
 # start_node K: starts the process nodeK.

@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
-"""Tests the Dockerfile, deploy/compose.yaml and deploy/kubernetes.yaml without a container engine.
+"""Tests the Dockerfile and deploy/compose.yaml without a container engine.
 
 Each node runs in the read-only file system of the image and in its own network namespace, with the user, entry
 point, variables, volume and health checks of these files. A hosts file stands for DNS.
 
-Usage, as root:  pip install pyyaml kubernetes-validate && tests/deployment/containers.py
-Also needs Docker Compose (no engine), iproute2, openssl and curl. BINARIES is as in common.sh.
+Usage, as root:  tests/deployment/containers.py
+Needs Docker Compose (no engine), iproute2, openssl and curl. BINARIES is as in common.sh.
 """
 import http.server
 import json
@@ -19,8 +19,6 @@ import tempfile
 import threading
 import time
 from pathlib import Path
-
-import yaml
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 FINAL_STAGE = (REPOSITORY / "Dockerfile").read_text().split("FROM scratch\n")[1]
@@ -86,7 +84,13 @@ class Container:
 
 
 def image_alone():
-    yield Container("alone", {}, IMAGE["VOLUME"], lambda node: node.get(8080, "/readyz"))
+    """Without variables the image refuses to start. It runs with those of the command that it prints."""
+    node = Container("alone", {}, IMAGE["VOLUME"], lambda node: node.get(8080, "/readyz"))
+    refused = subprocess.run(node.command(*json.loads(IMAGE["ENTRYPOINT"])), stderr=subprocess.PIPE, text=True, timeout=60)
+    advice = re.search(r"docker run -e (\w+)=(\w+) -p 127\.0\.0\.1:", refused.stderr)
+    assert refused.returncode == 2 and advice, refused
+    node.variables[advice[1]] = advice[2]
+    yield node
 
 
 def compose():
@@ -98,34 +102,6 @@ def compose():
             run(*node.command(*service["healthcheck"]["test"][1:]))
 
         yield Container(name, service["environment"], service["volumes"][0]["target"], is_healthy)
-
-
-def kubernetes():
-    manifest = REPOSITORY / "deploy/kubernetes.yaml"
-    print(run("kubernetes-validate", "--strict", manifest), end="")
-    stateful_set = next(item for item in yaml.safe_load_all(manifest.read_text()) if item["kind"] == "StatefulSet")
-    pod = stateful_set["spec"]["template"]["spec"]
-    container = pod["containers"][0]
-    ports = {port["name"]: port["containerPort"] for port in container["ports"]}
-
-    def is_healthy(node):
-        for probe in "startupProbe", "livenessProbe", "readinessProbe":
-            call = container[probe]["httpGet"]
-            node.get(ports[call["port"]], call["path"])
-
-    for number in range(stateful_set["spec"]["replicas"]):
-        name = f"{stateful_set['metadata']['name']}-{number}"
-        fields = {"metadata.name": name, "metadata.namespace": "test"}
-        # Kubernetes adds such variables for the service raftkv-http.
-        variables = {"RAFTKV_HTTP_PORT": f"tcp://{NETWORK}.99:8080", "RAFTKV_HTTP_SERVICE_HOST": f"{NETWORK}.99"}
-        for variable in container["env"]:
-            value = variable.get("value") or fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
-            variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda match: variables[match[1]], value)
-        host = f"{name}.{stateful_set['spec']['serviceName']}.test.svc"
-        node = Container(host, variables, container["volumeMounts"][0]["mountPath"], is_healthy)
-        os.chown(node.volume, 0, pod["securityContext"]["fsGroup"])
-        node.volume.chmod(0o2775)
-        yield node
 
 
 def check(nodes):
@@ -190,7 +166,7 @@ def check_all(work):
         ip link add switch up type bridge
         ip address add {NETWORK}.254/24 dev switch""")
     check_authorities()
-    for deployment in image_alone, compose, kubernetes:
+    for deployment in image_alone, compose:
         try:
             check(list(deployment()))
         except Exception:

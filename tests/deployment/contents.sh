@@ -32,9 +32,10 @@ check "the unit of the archive uses /usr/local" grep -q '^ExecStart=/usr/local/b
 unit=lib/systemd/system/raftkv-archive.service
 check "the package has a unit for the archiver" grep -q '^ExecStart=/usr/bin/kvctl archive run ' package/usr/$unit
 check "that unit in the archive uses /usr/local" grep -q '^ExecStart=/usr/local/bin/kvctl archive run ' archive/$unit
-for file in package/etc/raftkv/raftkv.toml "$repository/packaging/image/raftkv.toml"; do
-    check "$file is valid" prints "are valid" archive/bin/raftkv config --check --config "$file"
-done
+check_settings=(archive/bin/raftkv config --check --config)
+check "the settings of the package are valid" prints "are valid" "${check_settings[@]}" package/etc/raftkv/raftkv.toml
+check "those of the image are valid in a trusted network" \
+    prints "are valid" "${check_settings[@]}" "$repository/packaging/image/raftkv.toml" --trusted-network
 check "upgrades keep the settings" grep -qx /etc/raftkv/raftkv.toml package/DEBIAN/conffiles
 check "dpkg does not own the data" test ! -e package/var
 check "the package depends on its C library" prints "libc6 (>=" dpkg-deb --field raftkv_*.deb Depends

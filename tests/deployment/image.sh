@@ -56,12 +56,12 @@ start_container() {
 }
 
 install -d -o 10001 -g 10001 "$work/volume"
-start_container raftkv --volume "$work/volume:/var/lib/raftkv"
+start_container raftkv --env RAFTKV_TRUSTED_NETWORK=true --volume "$work/volume:/var/lib/raftkv"
 check "the image starts a node" eventually curl -sf 10.0.0.1:8080/readyz
 check "its kvctl writes without flags" "${inside[@]}" kvctl set greeting hello
 check "the data belongs to user 10001" test "$(stat -c %u "$work/volume/identity")" = 10001
 stop raftkv
-start_container raftkv --volume "$work/volume:/var/lib/raftkv"
+start_container raftkv --env RAFTKV_TRUSTED_NETWORK=true --volume "$work/volume:/var/lib/raftkv"
 check "a new container finds the key in the volume" eventually prints hello curl -sf '10.0.0.1:8080/get?key=greeting'
 stop raftkv
 

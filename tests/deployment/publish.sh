@@ -147,7 +147,7 @@ the_chart_names_an_image_that_stores_a_key() {
     prints "$images/example/raftkv:$version" echo "$image"
     container=$(buildah from --quiet --pull-always "$image")
     start container unshare --pid --fork --kill-child --mount-proc buildah --root "$work/storage" --runroot "$work/run" \
-        --storage-driver vfs run --isolation chroot "$container" -- raftkv
+        --storage-driver vfs run --isolation chroot "$container" -- raftkv --trusted-network
     eventually curl -sSf 127.0.0.1:8080/readyz
     prints 'revision *' buildah run --isolation chroot "$container" -- kvctl set greeting hello
     prints '*"hello"*' curl -sSf '127.0.0.1:8080/get?key=greeting'

@@ -31,5 +31,5 @@ in_image() {
     container=$("${buildah[@]}" from --quiet "docker-archive:$work/image.tar")
     "${buildah[@]}" run --isolation chroot "$container" -- "${@:2}"
 }
-check "the image loads, and has valid settings" prints "are valid" in_image raftkv raftkv config --check
+check "the image loads, and has valid settings" prints "are valid" in_image raftkv raftkv config --check --trusted-network
 check "the image for etcd loads" prints "etcd Version" in_image raftkv-etcd etcd --version

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Tests the Go client with old tokens, against etcd and raftkv. It runs in a network namespace of its own, because
-# raftkv treats tokens from a loopback address differently.
+# Tests the Go client with old tokens, against etcd and raftkv. It runs in a network namespace of its own, so that
+# the clients connect to an address beyond loopback.
 source "$(dirname "$0")/lib/common.sh"
 
 need_etcd

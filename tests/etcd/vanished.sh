@@ -24,7 +24,7 @@ ip address add 192.0.2.2/32 dev lo
 ip route replace local 192.0.2.2 dev lo table local src "$client"
 free_port http
 free_port native
-start_server node --id node --listen "192.0.2.2:$native" --http "192.0.2.1:$http" --log-segment-mib 1
+start_server node --id node --listen "192.0.2.2:$native" --http "192.0.2.1:$http" --trusted-network --log-segment-mib 1
 export no_proxy=192.0.2.1
 url=http://192.0.2.1:$http
 put() { head -c "$2" /dev/zero | tr '\0' v | curl -sSf -T - -o /dev/null "$url/v1/kv/$1"; }

@@ -80,6 +80,8 @@ spec:
         - name: check
           {{- include "raftkv.jobContainer" . | nindent 10 }}
           command: [raftkv, config, --check]
+          # This check opens no port. It lacks the TLS of the nodes, without which their addresses would be refused.
+          env: [{name: RAFTKV_TRUSTED_NETWORK, value: "true"}]
           {{- /* The flags of TLS need the certificate, which may not exist yet. */}}
           {{- $flags := list }}
           {{- range include "raftkv.settings" . | fromJsonArray }}

@@ -92,11 +92,14 @@ turning_on_tls() {
     ssh root@backup systemctl stop raftkv-archive
     for node in node1 node2 node3; do
         ssh "root@$node" "systemctl stop raftkv && sed -i '/^tls-/d; /^access/d; s/\":/\"0.0.0.0:/' /etc/raftkv/raftkv.toml"
+        refuses 'trusted-network' ssh "root@$node" raftkv config --check
+        ssh "root@$node" 'cat >>/etc/raftkv/raftkv.toml' <<<'trusted-network = true'
     done
     for node in node1 node2 node3; do ssh "root@$node" systemctl start --no-block raftkv; done
     unset KVCTL_TLS_{CA,CERT,KEY}
     mv certificates certificates.old
-    KVCTL_PASSWORD='the password of root' eventually kvctl --user root set app/colour plain
+    KVCTL_TRUSTED_NETWORK=true KVCTL_PASSWORD='the password of root' eventually kvctl --user root set app/colour plain
     follow 'Turn on TLS in an existing cluster'
     prints plain kvctl get app/colour
+    prints '*# trusted-network = *' ssh root@node1 raftkv config --check
 }
