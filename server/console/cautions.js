@@ -1,7 +1,7 @@
 // @ts-check
 // Probable mistakes in changes of users, roles and tokens. The rules are those of kvctl.
 
-import { prefixEnd, showKey } from './bytes.js';
+import { prefixEnd, showKey, toText } from './bytes.js';
 import { time } from './format.js';
 
 /**
@@ -30,7 +30,8 @@ export function describe(span) {
 }
 
 /**
- * The doubt about typed keys that look like a pattern, a folder or a list, or that begin at the first key.
+ * The doubt about typed keys that look like a pattern, a folder or a list, that begin at the first key, or whose
+ * prefix ends within a word.
  * @param {Span} span
  * @returns {string | null}
  */
@@ -40,7 +41,10 @@ export function mistyped(span) {
   if (!isKey(span) && !isPrefix(span)) return null;
   if (span.from.includes('*')) return `${only}: * is no wildcard, and a prefix needs none.`;
   if (span.from.includes(',')) return `${only}: a comma separates nothing, so grant each key or prefix separately.`;
-  return isKey(span) && span.from.endsWith('/') ? `${only}: the keys below it need a prefix.` : null;
+  if (isKey(span)) return span.from.endsWith('/') ? `${only}: the keys below it need a prefix.` : null;
+  if (!/[\p{Alphabetic}\p{N}]$/u.test(toText(span.from) ?? '')) return null;
+  const prefix = showKey(span.from);
+  return `This also permits keys such as ${prefix}2/secret. For only the folder, enter ${prefix}/.`;
 }
 
 /**
