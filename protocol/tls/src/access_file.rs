@@ -78,6 +78,17 @@ pub fn doubtful_lines(text: &str) -> Vec<(usize, &'static str)> {
         .collect()
 }
 
+/// Returns the lines of `old` that `new` has too, apart from spacing and comments. The function is unstable.
+#[doc(hidden)]
+#[must_use]
+pub fn common_lines(old: &str, new: &str) -> String {
+    let [old, new] = [old, new].map(|text| text.trim_start_matches('\u{feff}').lines());
+    let present: BTreeSet<Vec<&str>> = new.map(|line| words(line).collect()).collect();
+    old.filter(|line| present.contains(&words(line).collect::<Vec<_>>()))
+        .flat_map(|line| [line, "\n"])
+        .collect()
+}
+
 fn text(bytes: &[u8]) -> Result<&str, (usize, String)> {
     str::from_utf8(bytes).map_err(|error| {
         let line = 1 + bytes[..error.valid_up_to()]

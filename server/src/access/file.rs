@@ -2,14 +2,16 @@
 //!
 //! [`raftkv_tls::access_file`] describes its syntax.
 
-use std::collections::BTreeMap;
+mod revocations;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftkv_protocol::{KeySpan, Owner};
 use raftkv_tls::FileStamp;
@@ -17,6 +19,7 @@ use raftkv_tls::access_file::AccessList;
 use thiserror::Error;
 use tokio::sync::watch;
 
+use self::revocations::Revocations;
 use super::{Access, Grants, Problems, SharedLeases};
 use crate::rights::Rights;
 
@@ -47,19 +50,27 @@ pub enum AccessError {
     },
 }
 
-/// The file and its last valid content.
+/// The file and the permissions that are in force.
 #[derive(Debug)]
 pub struct AccessFile {
     path: PathBuf,
     /// Current permissions. Locked for moments only, never while the file is read.
     access: watch::Sender<Arc<Access>>,
-    /// Metadata of the file at the last check; `None`: it was missing. Locked while the file is read.
-    stamp: Mutex<Option<FileStamp>>,
+    /// Locked while the file is read.
+    seen: Mutex<Seen>,
     /// Never locked while the file is read.
     problems: Mutex<Problems>,
     leases: SharedLeases,
     /// Checksum of the lines that are in force.
     checksum: AtomicU32,
+}
+
+/// The file at the last check.
+#[derive(Debug)]
+struct Seen {
+    /// Its metadata; `None`: it was missing.
+    stamp: Option<FileStamp>,
+    revocations: Revocations,
 }
 
 impl AccessFile {
@@ -70,16 +81,18 @@ impl AccessFile {
     pub fn open(path: &Path) -> Result<AccessFile, AccessError> {
         // Taken before the file is read: a change during the read is found by the next check.
         let stamp = FileStamp::of(path);
-        let (mut access, problems, checksum) = read(path)?;
+        let content = read(path)?;
+        let (mut access, problems) = load(path, &content)?;
+        let revocations = Revocations::after(&content);
         let leases = SharedLeases::default();
         access.share(&leases);
         Ok(AccessFile {
             path: path.to_owned(),
             access: watch::Sender::new(Arc::new(access)),
             problems: Mutex::new(problems),
-            stamp: Mutex::new(stamp),
+            seen: Mutex::new(Seen { stamp, revocations }),
             leases,
-            checksum: checksum.into(),
+            checksum: checksum(&content).into(),
         })
     }
 
@@ -125,42 +138,64 @@ impl AccessFile {
         self.access.subscribe()
     }
 
-    /// Reads the file again if it has changed, and returns whether the permissions differ. An invalid file
-    /// changes nothing.
+    /// Reads the file again if it has changed, and returns whether the permissions differ. An invalid file grants
+    /// nothing new, and after five seconds the lines that it no longer has stop applying.
     ///
     /// # Errors
     /// As for [`AccessFile::open`]; each change is reported once.
     pub fn look(&self) -> Result<bool, AccessError> {
-        let mut last = self.stamp.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let stamp = FileStamp::of(&self.path);
-        if stamp == *last {
-            return Ok(false);
-        }
-        *last = stamp;
-        let content = read(&self.path);
+        let reloaded = match std::mem::replace(&mut seen.stamp, stamp) == seen.stamp {
+            true => Ok(false),
+            false => self.reload(&mut seen.revocations),
+        };
+        let due = seen.revocations.take_due(Instant::now());
+        let has_revoked = due.is_some_and(|(lines, access)| self.enforce(access, lines.as_bytes()));
+        reloaded.map(|is_news| is_news || has_revoked)
+    }
+
+    fn reload(&self, revocations: &mut Revocations) -> Result<bool, AccessError> {
+        let (content, loaded) = match read(&self.path) {
+            Ok(content) => {
+                let loaded = load(&self.path, &content);
+                (content, loaded)
+            }
+            Err(error) => (Vec::new(), Err(error)),
+        };
         let mut problems = self.problems.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut access, found, checksum) = content.inspect_err(|error| problems.note_failure(error))?;
-        *problems = found;
-        self.checksum.store(checksum, Ordering::Relaxed);
+        let (access, found) = loaded.inspect_err(|error| {
+            problems.note_failure(error);
+            revocations.note_invalid(&content, Instant::now());
+        })?;
+        (*problems, *revocations) = (found, Revocations::after(&content));
+        Ok(self.enforce(access, &content))
+    }
+
+    /// Puts the permissions of these lines in force, and returns whether they differ from the present ones.
+    fn enforce(&self, mut access: Access, lines: &[u8]) -> bool {
+        self.checksum.store(checksum(lines), Ordering::Relaxed);
         access.share(&self.leases);
         let is_news = access != *self.access();
         if is_news {
             self.access.send_replace(Arc::new(access));
         }
-        Ok(is_news)
+        is_news
     }
 
     /// Like [`AccessFile::look`], and logs the result. Only for threads that may wait for a disk.
     pub(crate) fn tend(&self) {
         match self.look() {
             Ok(false) => {}
+            Ok(true) if self.problems().reload_failure.is_some() => tracing::warn!(
+                "the file of --access is still invalid: of its previous lines, only those that it still has apply"
+            ),
             Ok(true) => {
                 tracing::info!("file of --access reloaded: streams that have lost a permission are closed")
             }
-            Err(error) => tracing::error!(
-                %error,
-                "failed to reload the file of --access: the previous permissions remain in force"
-            ),
+            Err(error) => {
+                tracing::error!(%error, "failed to reload the file of --access: it grants nothing new")
+            }
         }
     }
 }
@@ -175,14 +210,16 @@ impl Access {
     }
 }
 
-/// Reads the file, and logs its doubtful lines. Also returns its checksum.
-fn read(path: &Path) -> Result<(Access, Problems, u32), AccessError> {
-    let bytes =
-        settled(|| fs::read(path), || thread::sleep(WRITING_PAUSE)).map_err(|source| AccessError::Read {
-            path: path.to_owned(),
-            source,
-        })?;
-    let access = Access::parse(&bytes).map_err(|(line, what)| AccessError::Line {
+fn read(path: &Path) -> Result<Vec<u8>, AccessError> {
+    settled(|| fs::read(path), || thread::sleep(WRITING_PAUSE)).map_err(|source| AccessError::Read {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+/// Parses the content of the file, and logs its doubtful lines.
+fn load(path: &Path, bytes: &[u8]) -> Result<(Access, Problems), AccessError> {
+    let access = Access::parse(bytes).map_err(|(line, what)| AccessError::Line {
         path: path.to_owned(),
         line,
         what: match bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
@@ -190,11 +227,11 @@ fn read(path: &Path) -> Result<(Access, Problems, u32), AccessError> {
             false => what,
         },
     })?;
-    let problems = Problems::of(&String::from_utf8_lossy(&bytes));
+    let problems = Problems::of(&String::from_utf8_lossy(bytes));
     for warning in problems.warnings() {
         tracing::warn!(file = %path.display(), "{warning}");
     }
-    Ok((access, problems, checksum(&bytes)))
+    Ok((access, problems))
 }
 
 /// A checksum that ignores empty lines, lines of comment, the order of the lines, and their endings.
@@ -256,6 +293,7 @@ fn compile(list: AccessList) -> Result<Access, (usize, String)> {
         by_name: shared.collect(),
         everybody: KeySpan::joined(everybody),
         tokens: list.tokens,
+        formerly_limited: BTreeSet::new(),
     })
 }
 
@@ -408,7 +446,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_again_when_it_changes_and_nonsense_changes_nothing() {
+    fn a_file_is_read_again_when_it_changes_and_nonsense_changes_nothing_at_first() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("access");
         assert!(matches!(AccessFile::open(&path), Err(AccessError::Read { .. })));

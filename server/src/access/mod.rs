@@ -1,7 +1,7 @@
 //! Permissions of clients: the keys that a client may read and write, by the name of its certificate or token.
 //!
 //! ```text
-//! file.rs            reads the file of permissions, and reads it again when it changes
+//! file.rs            reads the file of permissions, reads it again when it changes, and revokes by an invalid one
 //! problems.rs        doubtful lines of the file, and a failed reload
 //! shared_leases.rs   leases that belong to no name in the file
 //! users.rs           the users of the cluster, as this node has applied them
@@ -45,7 +45,7 @@ mod shared_leases;
 mod throttle;
 mod users;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -80,6 +80,9 @@ pub struct Access {
 }
 
 /// Permissions of a client.
+    /// While the file is invalid: the names that its last valid content has limited. They count as listed, or a
+    /// mistyped line would leave a certificate with the rights of a node.
+    formerly_limited: BTreeSet<String>,
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grants {
     /// Name of the client in messages.
@@ -105,7 +108,9 @@ impl Access {
     /// Returns whether the file has a line for this name.
     fn lists(&self, name: Option<&str>) -> bool {
         name.is_some_and(|name| {
-            self.by_name.contains_key(name) || self.tokens.values().any(|holder| holder.name == name)
+            self.by_name.contains_key(name)
+                || self.formerly_limited.contains(name)
+                || self.tokens.values().any(|holder| holder.name == name)
         })
     }
 

@@ -37,8 +37,7 @@ impl Problems {
             AccessError::Line { line, .. } => format!("line {line} of the access file is invalid"),
         };
         self.reload_failure = Some(format!(
-            "{cause}, so the previous permissions and tokens remain in force, and the next start fails: see \
-             the log of the node"
+            "{cause}, so it grants nothing new, and the next start fails: see the log of the node"
         ));
     }
 

@@ -159,7 +159,7 @@ fn leases_and_sessions_are_whose_they_are() {
 }
 
 #[test]
-fn a_change_of_the_file_holds_without_a_restart_and_nonsense_changes_nothing() {
+fn a_change_of_the_file_holds_without_a_restart_and_a_line_of_nonsense_changes_nothing() {
     let (cluster, certificates) = start(1);
     let ports = cluster.native_ports();
     let kvctl = |who, arguments: &[&str]| certificates.kvctl(&ports, Some(who), arguments);
@@ -170,7 +170,7 @@ fn a_change_of_the_file_holds_without_a_restart_and_nonsense_changes_nothing() {
         .chain(flags.iter().map(String::as_str))
         .collect();
     let watch = raftkv_harness::Kvctl::new(&ports).start(&watch);
-    write(cluster.directory(), "alice may do anything\n");
+    write(cluster.directory(), &format!("alice may do anything\n{WHO_MAY}"));
     wait_for("a complaint", Deadline::seconds(GENEROUS), || {
         match cluster.node(0).output().contains("access line 1") {
             true => Ok(()),

@@ -212,6 +212,27 @@ fn revocation_and_expiry_end_open_watches() {
 }
 
 #[test]
+fn a_file_that_stays_invalid_revokes_its_deleted_lines_and_grants_nothing() {
+    let ops = line("ops", "rkv_ops");
+    let node = Protected::start(1, &[line("alice", "rkv_alice"), ops.clone()]);
+    let status = |token: &str| {
+        let field = format!("Bearer {token}");
+        node.get("/get?key=app/a", &[("Authorization", &field)]).0
+    };
+    assert_eq!(status("rkv_alice"), 404);
+    let edited = [ops, line("ops", "rkv_new"), "bob raed app/".to_owned()];
+    write_rules(&node.file, &edited);
+    eventually("the deleted token ends", || status("rkv_alice") == 401);
+    assert_eq!(["rkv_ops", "rkv_new"].map(status), [404, 401]);
+    assert_eq!(
+        node.cluster.node(0).metric("raftkv_access_reload_failed"),
+        Some(1.0)
+    );
+    write_rules(&node.file, &edited[..2]);
+    eventually("the corrected file applies", || status("rkv_new") == 404);
+}
+
+#[test]
 fn a_client_follows_its_token_file_and_keeps_its_leases() {
     let nodes = Protected::start(3, &[line("alice", "rkv_old"), line("alice", "rkv_new")]);
     let file = NamedTempFile::new().expect("a file");
