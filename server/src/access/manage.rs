@@ -229,6 +229,8 @@ impl Login {
 
     async fn hashed(&self, password: Option<Secret>) -> Result<Password, Failure> {
         match password {
+            // etcd accepts it. It logs nobody in, so the user must not seem to have a password.
+            Some(password) if password.0.is_empty() => Ok(Password::Unset),
             Some(password) => self
                 .caller()
                 .users

@@ -143,11 +143,17 @@ impl Passwords {
         hashed.map(PasswordHash).map_err(|_| unavailable())
     }
 
-    /// Returns whether the password is right.
+    /// Returns whether the password is right. An empty one never is, whatever hash the user has.
     ///
     /// # Errors
     /// `overloaded` if too many attempts from this address wait after failures. The password is not checked then.
     pub(super) async fn check(&self, attempt: Attempt<'_>) -> Result<bool, Failure> {
+        // For bcrypt, any number of zero bytes equals the empty password.
+        let is_empty = attempt.significant().iter().all(|byte| *byte == 0);
+        let attempt = Attempt {
+            hash: attempt.hash.filter(|_| !is_empty),
+            ..attempt
+        };
         let (guess, deadline) = (attempt.guess(), Instant::now() + LONGEST_WAIT);
         let of_name = self
             .wait_for(Limit::Name(Owner::of(attempt.name)), attempt, deadline)
