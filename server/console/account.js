@@ -2,7 +2,7 @@
 
 import { get, logIn, session, setToken, token } from './api.js';
 import { field, fromText, prefixEnd, showKey } from './bytes.js';
-import { button, dialog, fill, go, h, href, input, labelled, sentence } from './dom.js';
+import { button, dialog, fill, go, h, href, input, labelled, putAside, sentence } from './dom.js';
 
 const NOBODY = {
   name: null, method: 'none', expires: null, admin: false, roles: [], read: [], write: [], read_ranges: [], write_ranges: [],
@@ -38,9 +38,15 @@ export async function identify() {
   show(await get('v1/whoami'));
 }
 
+/** Loads the page anew, so that nothing of the previous user remains. The address can name that user's keys. */
+function startOver() {
+  history.replaceState(null, '', location.hash.replace(/\?.*/, '') || '#');
+  location.reload();
+}
+
 function signOut() {
   setToken(null);
-  location.reload();
+  startOver();
 }
 
 const isSigningIn = () => document.querySelector('dialog[aria-label="Sign in"]');
@@ -50,32 +56,50 @@ function typedToken(text) {
   return text.trim();
 }
 
-export function signIn(reason) {
+/**
+ * Asks for a login. The page is empty meanwhile, and only the same user gets it back, with any unsaved text.
+ * @param {string} [reason]
+ * @param {?string} [previous] The user whose data the page shows.
+ */
+export function signIn(reason, previous = account.name) {
   if (isSigningIn()) return;
   const user = input({ autocomplete: 'username', autocapitalize: 'none' });
   const secret = input({ type: 'password', required: true, autocomplete: 'current-password' });
-  const isEditing = document.querySelector('dialog');
-  dialog({
+  const page = putAside();
+  const { element } = dialog({
     heading: 'Sign in',
     content: [
       reason && h('div.notice.warn', sentence(reason)),
       labelled('User', user),
       labelled('Password or token', secret),
       h('p.hint', 'A token needs no user. This tab stays signed in until it is closed.'),
+      page.hasDialogs && h('p.hint', 'Unsaved input is kept only if the same user signs in again.'),
     ],
     action: 'Sign in',
     async submit() {
       setToken(null);
-      setToken(user.value ? await logIn(user.value, secret.value) : typedToken(secret.value));
+      if (user.value) await logIn(user.value, secret.value);
+      else setToken(typedToken(secret.value));
       await identify();
-      // Reloading the view would close an editor with unsaved text.
-      if (!isEditing) go();
+      // The dialog can be cancelled while its request is on the way.
+      if (!element.open) go();
     },
+  });
+  element.addEventListener('close', () => {
+    if (previous !== null && previous !== account.name) {
+      page.discard();
+      startOver();
+    } else if (page.hasDialogs) page.restore();
+    else go();
   });
 }
 
 session.addEventListener('unauthenticated', ({ detail }) => {
+  const previous = account.name;
   setToken(null);
   show({ ...NOBODY, tokens: true });
-  signIn(detail);
+  signIn(detail, previous);
 });
+
+// The browser's Back can bring up the page as an earlier user has left it.
+addEventListener('pageshow', ({ persisted }) => persisted && location.reload());

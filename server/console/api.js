@@ -7,13 +7,34 @@ const ROOT = new URL('..', import.meta.url);
 const POLL_MS = 2000;
 const READ_TIMEOUT_MS = 10_000;
 const WRITE_TIMEOUT_MS = 60_000;
+/** A login lasts five minutes, and browsers run the timers of a background tab only once a minute. */
+const RENEWAL_MS = 60_000;
 const TOKEN = 'raftkv-token';
+const RENEWAL_TOKEN = 'raftkv-renewal-token';
 
 /** Dispatches `unauthenticated` when the node refuses the token. */
 export const session = new EventTarget();
 
+/** The secret that prolongs a login by password. It is stored only during a reload, so a copy of the storage lacks it. */
+let renewalToken = sessionStorage.getItem(RENEWAL_TOKEN);
+sessionStorage.removeItem(RENEWAL_TOKEN);
+addEventListener('pagehide', () => {
+  if (renewalToken) sessionStorage.setItem(RENEWAL_TOKEN, renewalToken);
+  // The browser can keep this page, and show it again after the user has signed out.
+  renewalToken = null;
+});
+
 export const token = () => sessionStorage.getItem(TOKEN);
-export const setToken = text => (text ? sessionStorage.setItem(TOKEN, text) : sessionStorage.removeItem(TOKEN));
+
+/** @type {(text: string | null, renewal?: string | null) => void} */
+export function setToken(text, renewal = null) {
+  renewalToken = renewal;
+  if (text) sessionStorage.setItem(TOKEN, text);
+  else sessionStorage.removeItem(TOKEN);
+}
+
+/** @param {string} reason */
+const endLogin = reason => session.dispatchEvent(new CustomEvent('unauthenticated', { detail: reason }));
 
 /** An error of the API. Its code is `unreachable` if the node did not answer. */
 export class ApiError extends Error {
@@ -24,22 +45,20 @@ export class ApiError extends Error {
 }
 
 /** @type {Promise<unknown> | undefined} The end of the latest `keepingLogin`. */
-let renewal;
+let passwordChange;
 
 async function request(target, options) {
-  const headers = { ...(token() && { Authorization: `Bearer ${token()}` }), ...options.headers };
+  const headers = { ...(token() && !options.isAnonymous && { Authorization: `Bearer ${token()}` }), ...options.headers };
   const response = await fetch(new URL(target, ROOT), { ...options, headers });
   if (response.ok) return response;
   const body = await response.json();
   if (!body.code) throw new Error(`status ${response.status} of a proxy`);
   if (response.status === 401 && !options.method) {
-    await renewal;
+    await passwordChange;
     if (token() && headers.Authorization !== `Bearer ${token()}`) return request(target, options);
   }
   // The user may have entered another token since the request was sent.
-  if (response.status === 401 && headers.Authorization === `Bearer ${token()}`) {
-    session.dispatchEvent(new CustomEvent('unauthenticated', { detail: body.error }));
-  }
+  if (response.status === 401 && headers.Authorization === `Bearer ${token()}`) endLogin(body.error);
   throw new ApiError(body);
 }
 
@@ -58,10 +77,35 @@ export const send = (method, target, body, timeoutMs = WRITE_TIMEOUT_MS) =>
   json(target, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) },
     'The node did not answer. The change may or may not have been applied.');
 
-/** Exchanges a password for a token. The page does not keep the password. */
-export async function logIn(name, password) {
-  const options = { method: 'POST', body: JSON.stringify({ name, password }), signal: AbortSignal.timeout(READ_TIMEOUT_MS) };
-  return (await json('v3/auth/authenticate', options, 'The node does not answer.')).token;
+/** These calls go without the present token, so that a renewal does not count as a use of the login. */
+function requestTokens(path, body) {
+  const options = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(READ_TIMEOUT_MS) };
+  return json(path, { ...options, isAnonymous: true }, 'The node does not answer.');
+}
+
+/** Exchanges a password for a login that ends unless the page renews it. The page does not keep the password. */
+export async function logIn(user, password) {
+  const issued = await requestTokens('v1/login', { user, password });
+  setToken(issued.token, issued.renewal_token);
+}
+
+async function renewLogin() {
+  const sent = renewalToken;
+  if (!sent) return;
+  // The user may sign out, or in again, before the answer comes.
+  try {
+    const issued = await requestTokens('v1/login/renew', { renewal_token: sent });
+    if (renewalToken === sent) setToken(issued.token, issued.renewal_token);
+  } catch (error) {
+    await passwordChange;
+    if (renewalToken === sent && error.code === 'unauthenticated') endLogin(error.message);
+  }
+}
+
+/** Renews each login by password for as long as the page is open, also while it is hidden. */
+export function keepRenewing() {
+  renewLogin();
+  setInterval(renewLogin, RENEWAL_MS);
 }
 
 /**
@@ -75,12 +119,12 @@ export function keepingLogin(name, password, change) {
   const done = change().then(async () => {
     setToken(null);
     try {
-      setToken(await logIn(name, password));
+      await logIn(name, password);
     } catch {
-      session.dispatchEvent(new CustomEvent('unauthenticated', { detail: 'The password was changed. Enter the new one.' }));
+      endLogin('The password was changed. Enter the new one.');
     }
   });
-  renewal = done.catch(() => {});
+  passwordChange = done.catch(() => {});
   return done;
 }
 

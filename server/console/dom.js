@@ -168,7 +168,7 @@ export function dialog({ heading, content, action, kind = 'primary', disabled = 
   const body = form(run, h('h2', heading), content, errors, h('div.actions', cancel, confirm));
   function object(event) {
     const text = objection();
-    if (!text) return;
+    if (!text || (event.type === 'keydown' && !element.isConnected)) return;
     event.preventDefault();
     fill(errors, h('div.notice.warn', { role: 'alert' }, text)).scrollIntoView({ block: 'nearest' });
   }
@@ -183,5 +183,27 @@ export function dialog({ heading, content, action, kind = 'primary', disabled = 
   const element = h('dialog', { 'aria-label': heading, oncancel: object, onclose }, body);
   document.body.append(element);
   element.showModal();
-  return { confirm, cancel };
+  return { confirm, cancel, element };
+}
+
+/**
+ * Takes the view and the open dialogs off the page. `restore` brings them back as they were. After `discard`, no dialog
+ * objects to leaving the page.
+ */
+export function putAside() {
+  const main = document.querySelector('main');
+  const [view, dialogs] = [[...main.childNodes], [...document.querySelectorAll('dialog[open]')]];
+  fill(main);
+  fill(document.getElementById('announcement'));
+  for (const element of dialogs) element.remove();
+  function restore() {
+    fill(main, view);
+    for (const element of dialogs.filter(each => each.open)) {
+      element.open = false;
+      document.body.append(element);
+      element.showModal();
+    }
+  }
+  const discard = () => dialogs.forEach(element => element.dispatchEvent(new Event('close')));
+  return { hasDialogs: dialogs.length > 0, restore, discard };
 }

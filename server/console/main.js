@@ -4,6 +4,7 @@
 // is aborted when the user leaves it. It returns its elements.
 
 import { account, identify, signIn } from './account.js';
+import { keepRenewing } from './api.js';
 import { fromQuery } from './bytes.js';
 import { badge, fill, h, href, sentence, update } from './dom.js';
 import { count, time } from './format.js';
@@ -71,6 +72,7 @@ function setTheme(theme) {
 }
 
 setTheme(localStorage.getItem(THEME) ?? 'auto');
+keepRenewing();
 // After a failure the user has no rights, and the monitor reports the cause.
 const tryToIdentify = () => identify().then(() => true, () => false);
 let isIdentified = await tryToIdentify();

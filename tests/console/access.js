@@ -98,7 +98,7 @@ export default () => {
     await enter('', "alice's pässword ");
     await ui.sees('Enter the user', ui.dialog.getByRole('alert'));
     await enter('alice', 'wrong');
-    await ui.sees(/authentication failed/i, ui.dialog.getByRole('alert'));
+    await ui.sees('The user name or the password is wrong', ui.dialog.getByRole('alert'));
     await ui.isAccessible();
     await enter('alice', "alice's pässword ");
     await ui.sees('alice', ui.page.locator('#account'));

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { it } from 'node:test';
 
 import { open } from './browser.js';
-import { startNodes } from './servers.js';
+import { eventually, startNodes } from './servers.js';
 
 /** @import { Node } from './servers.js' */
 
@@ -155,6 +155,8 @@ export default () => {
       ['A prefix', 'Prefix', '', 'This permits all keys.'],
       ['A prefix', 'Prefix', 'app/*', 'only the prefix app/*: * is no wildcard'],
       ['A prefix', 'Prefix', 'a/,b/', 'a comma separates nothing'],
+      ['A prefix', 'Prefix', 'team1', 'also permits keys such as team12/secret. For only the folder, enter team1/.'],
+      ['A prefix', 'Prefix', 'café', 'also permits keys such as café2/secret'],
       ['One key', 'Key', 'app/', 'the keys below it need a prefix'],
     ]) {
       await ui.choose('Keys', form);
@@ -196,6 +198,53 @@ export default () => {
     await ui.sees('takes the role from 0 users');
     await ui.confirm('Delete');
     await ui.lists('td strong', ['root']);
+  });
+
+  it('a hidden page renews its login, also after a reload, and signing out ends it', async test => {
+    const node = await securedNode();
+    const ui = await signedIn(test, node, 'alice');
+    const stored = () => ui.page.evaluate(() => ({ ...sessionStorage }));
+    /** @param {() => Promise<unknown>} cause */
+    async function renewedBy(cause) {
+      const [answer] = await Promise.all([ui.page.waitForResponse('**/v1/login/renew'), cause()]);
+      const { token } = await answer.json();
+      await eventually(async () => assert.deepEqual(await stored(), { 'raftkv-token': token }));
+      return token;
+    }
+    await ui.page.clock.install();
+    await renewedBy(() => ui.page.reload());
+    await ui.page.evaluate(() => Object.defineProperty(document, 'hidden', { value: true }));
+    await ui.page.route('**/v1/login/renew', (/** @type {any} */ route) =>
+      route.continue({ postData: { ...route.request().postDataJSON(), ttl_seconds: 3 } }));
+    const copy = await renewedBy(() => ui.page.clock.fastForward(60_000));
+    assert.ok(await isValid(node, copy));
+    await ui.click('Sign out');
+    await ui.role('dialog', 'Sign in').waitFor();
+    assert.deepEqual(await stored(), {});
+    await eventually(async () => assert.ok(!(await isValid(node, copy))));
+  });
+
+  it('the next user sees nothing of the previous one, nor does one who cancels the sign-in', async test => {
+    const node = await securedNode();
+    await node.set('payroll', 'top secret');
+    await node.call('POST', '/v3/auth/user/add', { name: 'boss', password: 'boss' });
+    await node.call('POST', '/v3/auth/user/grant', { user: 'boss', role: 'root' });
+    for (const next of ['alice', null]) {
+      const ui = await signedIn(test, node, 'boss');
+      await ui.visit('keys?key=payroll');
+      await ui.click('Edit');
+      await ui.type('Value', 'top secret draft');
+      await node.call('POST', '/v1/users/password', { user: 'boss', password: 'boss' });
+      await ui.role('dialog', 'Sign in').waitFor();
+      assert.doesNotMatch(await ui.page.content(), /top secret|payroll/);
+      if (next) {
+        await ui.type('User', next);
+        await ui.page.getByLabel('Password or token').fill(next);
+      }
+      await Promise.all([ui.page.waitForEvent('load'), ui.page.keyboard.press(next ? 'Enter' : 'Escape')]);
+      await ui.sees(next ?? 'Sign in', ui.page.locator('#account'));
+      assert.doesNotMatch(ui.page.url() + (await ui.page.content()), /top secret|payroll|<textarea/);
+    }
   });
 
   it('a user sees the own rights, changes the own password, and stays signed in', async test => {

@@ -50,7 +50,7 @@ export function ownAccount() {
     h('div.bar', h('h2', name ? nameText(name) : 'Not signed in'), action),
     facts({
       Login: name && method,
-      'Login expires': expires && time(expires),
+      'Login expires': expires && (method === 'password' ? 'within five minutes of closing this tab' : time(expires)),
       Roles: users && name && (roles.map(shown).join(', ') || 'none'),
       'May read': permitted('read'),
       'May write': permitted('write'),

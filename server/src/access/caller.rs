@@ -179,7 +179,11 @@ impl Caller {
             (None, None) => return Ok((None, None)),
         };
         match expires {
-            Some(expiry) if expiry.time() <= SystemTime::now() => Err(LoginError::Expired(expiry)),
+            Some(expiry) if expiry.time() <= SystemTime::now() => Err(match proof {
+                // The cure is another login, and not a new token from an administrator.
+                Some(Proof::Login(_)) => LoginError::Unknown,
+                _ => LoginError::Expired(expiry),
+            }),
             _ => Ok((Some(grants), expires)),
         }
     }
@@ -204,19 +208,14 @@ impl Caller {
             None => return Ok((applied.grants(name, None), None)),
             Some(Proof::Refused) => return Ok((applied.grants(None, None), None)),
             Some(Proof::Login(token)) => {
-                let name = token.user(state).ok_or(LoginError::Unknown)?;
-                return Ok((applied.grants(Some(name), None), None));
+                let (name, end) = token.user(state).ok_or(LoginError::Unknown)?;
+                return Ok((applied.grants(Some(name), None), end.and_then(expiry_at)));
             }
             Some(Proof::Named(_)) if !self.credentials.is_private => return Err(LoginError::NotPrivate),
             Some(Proof::Named(hash)) => hash.to_bytes(),
         };
         let token = state.token(&hash).ok_or(LoginError::Unknown)?;
-        // A time beyond the year 9999 is no expiry.
-        let time = |seconds| SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
-        let expires = token
-            .expires
-            .and_then(time)
-            .and_then(|time| Expiry::at(time).ok());
+        let expires = token.expires.and_then(expiry_at);
         Ok((applied.grants(Some(&token.user), Some(hash)), expires))
     }
 
@@ -243,4 +242,9 @@ impl Caller {
             }
         }
     }
+}
+
+/// Converts seconds since 1970. A time beyond the year 9999 is no expiry.
+pub(super) fn expiry_at(seconds: u64) -> Option<Expiry> {
+    Expiry::at(SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?).ok()
 }

@@ -224,7 +224,8 @@ impl Login {
     /// Expiry of the client's token.
     #[must_use]
     pub fn expires(&self) -> Option<Expiry> {
-        self.expires.or_else(|| self.expiry_of_login())
+        let ends = [self.expires, self.expiry_of_login()];
+        ends.into_iter().flatten().min_by_key(|end| end.time())
     }
 
     /// Checks a request like [`Grants::admit`].

@@ -5,6 +5,9 @@
 //!
 //! The time is that of the login, or 0 in a token that cannot expire. Version 0.3 knows only those. It finds the
 //! signature of any other wrong, so its client logs in again.
+//!
+//! The tokens of a [brief login](super::brief_login) have their [`Kind`] after the signature, which covers it too.
+//! Versions up to 0.8 cannot parse them, and so never accept one after its end.
 
 use std::num::NonZeroU32;
 
@@ -16,6 +19,39 @@ use raftkv_protocol::{LOGIN_TOKEN_PREFIX, Owner, Secret, SessionId};
 use super::login_expiry::Stamp;
 use crate::store::AuthState;
 
+/// What a token is good for. An `end` is the time from which it is refused, in seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// Calls, for as long as the periods of the node allow.
+    Lasting,
+    /// Calls, until its end.
+    Brief { end: u32 },
+    /// Only new tokens for the same login, until its end.
+    Renewal { end: u32 },
+}
+
+impl Kind {
+    fn encode(self) -> Vec<u8> {
+        match self {
+            Kind::Lasting => Vec::new(),
+            Kind::Brief { end } => [&b"B"[..], &end.to_be_bytes()].concat(),
+            Kind::Renewal { end } => [&b"R"[..], &end.to_be_bytes()].concat(),
+        }
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Kind> {
+        let Some((tag, end)) = bytes.split_first() else {
+            return Some(Kind::Lasting);
+        };
+        let end = u32::from_be_bytes(end.try_into().ok()?);
+        match tag {
+            b'B' => Some(Kind::Brief { end }),
+            b'R' => Some(Kind::Renewal { end }),
+            _ => None,
+        }
+    }
+}
+
 /// A token of the right form, whose signature was not checked yet. `Debug` does not show it.
 #[derive(Clone)]
 pub(super) struct LoginToken {
@@ -23,6 +59,7 @@ pub(super) struct LoginToken {
     /// Time of the login in seconds since 1970; 0: the token has none.
     issued: u32,
     signature: [u8; 32],
+    pub(super) kind: Kind,
 }
 
 impl std::fmt::Debug for LoginToken {
@@ -34,25 +71,25 @@ impl std::fmt::Debug for LoginToken {
 impl LoginToken {
     /// Creates the token of a user; `None`: there is no such user, or authentication is disabled.
     pub(super) fn issue(state: &AuthState, name: &str, issued: Option<NonZeroU32>) -> Option<Secret> {
-        let issued = issued.map_or(0, NonZeroU32::get);
-        let (key, signed) = signed(state, name, issued)?;
-        let owner = Owner::of(name).id(issued).to_be_bytes();
-        let bytes = [&owner[..], hmac::sign(&key, &signed).as_ref()].concat();
-        Some(Secret(format!(
-            "{LOGIN_TOKEN_PREFIX}{}",
-            URL_SAFE_NO_PAD.encode(bytes)
-        )))
+        encode(state, name, issued.map_or(0, NonZeroU32::get), Kind::Lasting)
+    }
+
+    /// Creates another token of the same login; `None`: this one has no valid signature in this state.
+    pub(super) fn reissue(&self, state: &AuthState, kind: Kind) -> Option<Secret> {
+        encode(state, self.signed_for(state)?, self.issued, kind)
     }
 
     pub(super) fn parse(token: &[u8]) -> Option<LoginToken> {
         let bytes = URL_SAFE_NO_PAD
             .decode(token.strip_prefix(LOGIN_TOKEN_PREFIX.as_bytes())?)
             .ok()?;
-        let (owner, signature) = bytes.split_first_chunk()?;
+        let (owner, rest) = bytes.split_first_chunk()?;
+        let (signature, kind) = rest.split_first_chunk()?;
         Some(LoginToken {
             owner: Owner::of_session(SessionId(u64::from_be_bytes(*owner)))?,
             issued: u32::from_be_bytes(*owner.last_chunk()?),
-            signature: signature.try_into().ok()?,
+            signature: *signature,
+            kind: Kind::decode(kind)?,
         })
     }
 
@@ -62,20 +99,39 @@ impl LoginToken {
         (issued > 0).then_some(Stamp { owner, issued })
     }
 
-    /// Name of the user; `None`: the token is not valid in this state.
-    pub(super) fn user<'a>(&self, state: &'a AuthState) -> Option<&'a str> {
+    /// Name of the user, and the end of a brief token; `None`: the token is not good for calls in this state.
+    pub(super) fn user<'a>(&self, state: &'a AuthState) -> Option<(&'a str, Option<u64>)> {
+        let end = match self.kind {
+            Kind::Lasting => None,
+            Kind::Brief { end } => Some(end.into()),
+            Kind::Renewal { .. } => return None,
+        };
+        Some((self.signed_for(state)?, end))
+    }
+
+    fn signed_for<'a>(&self, state: &'a AuthState) -> Option<&'a str> {
         let name = state.name_of(self.owner)?;
-        let (key, signed) = signed(state, name, self.issued)?;
+        let (key, signed) = signed(state, name, self.issued, self.kind)?;
         hmac::verify(&key, &signed, &self.signature).ok().map(|()| name)
     }
 }
 
+fn encode(state: &AuthState, name: &str, issued: u32, kind: Kind) -> Option<Secret> {
+    let (key, signed) = signed(state, name, issued, kind)?;
+    let owner = Owner::of(name).id(issued).to_be_bytes();
+    let bytes = [&owner[..], hmac::sign(&key, &signed).as_ref(), &kind.encode()].concat();
+    Some(Secret(format!(
+        "{LOGIN_TOKEN_PREFIX}{}",
+        URL_SAFE_NO_PAD.encode(bytes)
+    )))
+}
+
 /// The key, and the message that it signs.
-fn signed(state: &AuthState, name: &str, issued: u32) -> Option<(hmac::Key, Vec<u8>)> {
+fn signed(state: &AuthState, name: &str, issued: u32, kind: Kind) -> Option<(hmac::Key, Vec<u8>)> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &state.signing_key()?.0);
     let since = state.user(name)?.password_since.to_be_bytes();
-    // No auth revision begins like this, so a message with a time equals none without.
+    // No auth revision begins like a kind or a time, so a message that has one equals none without.
     let time = (u128::MAX << 32 | u128::from(issued)).to_be_bytes();
     let time = if issued == 0 { &[] } else { &time[..] };
-    Some((key, [time, &since, name.as_bytes()].concat()))
+    Some((key, [&kind.encode(), time, &since, name.as_bytes()].concat()))
 }

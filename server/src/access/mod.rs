@@ -11,6 +11,7 @@
 //! login/streams.rs   the present rights of a stream, and its end
 //! login_token.rs     signs and checks the tokens of logins by password
 //! login_expiry.rs    decides when those tokens expire
+//! brief_login.rs     logins that end unless their client renews them
 //! expiring.rs        announces named tokens that are used shortly before their expiry
 //! key_renewal.rs     replaces a key of those tokens that backups may have
 //! passwords.rs       hashes and checks passwords
@@ -29,6 +30,7 @@
 
 mod admission;
 pub(crate) mod audit;
+mod brief_login;
 mod caller;
 mod expiring;
 mod file;
@@ -54,6 +56,7 @@ use raftkv_tls::access_file::TokenHolder;
 use raftkv_tls::token::TokenHash;
 
 pub(crate) use admission::{Admitted, LeaseCheck};
+pub(crate) use brief_login::BriefLogin;
 pub(crate) use caller::Caller;
 pub use file::{AccessError, AccessFile};
 pub(crate) use key_renewal::renew_login_key;
@@ -77,12 +80,12 @@ pub struct Access {
     /// Keys that all clients may read, including those without a name in the file or without a certificate.
     everybody: Vec<KeySpan>,
     tokens: BTreeMap<TokenHash, TokenHolder>,
-}
-
-/// Permissions of a client.
     /// While the file is invalid: the names that its last valid content has limited. They count as listed, or a
     /// mistyped line would leave a certificate with the rights of a node.
     formerly_limited: BTreeSet<String>,
+}
+
+/// Permissions of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grants {
     /// Name of the client in messages.

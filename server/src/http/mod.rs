@@ -19,6 +19,7 @@
 //! | `GET /v1/cluster` | status and metrics of all members ([`cluster`]) |
 //! | `GET /v1/top` | the load by user, address or prefix ([`top`]) |
 //! | `/v1/users`, `/v1/roles`, `/v1/tokens`, `/v1/password` | users and their secrets ([`users`]) |
+//! | `POST /v1/login`, `/v1/login/renew` | logins that end unless they are renewed ([`login`]) |
 //! | `GET /ui` | the console for browsers ([`console`]) |
 //! | `GET /openapi.json` | all of this for programs ([`calls`]) |
 //!
@@ -69,6 +70,7 @@ mod limits;
 mod list;
 mod listing;
 mod liveness;
+mod login;
 mod members;
 mod metered;
 mod number;

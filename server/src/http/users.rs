@@ -24,7 +24,14 @@ pub(super) const ROLES: &str = "/v1/roles";
 pub(super) const TOKENS: &str = "/v1/tokens";
 
 /// The paths of the calls, which need the [`Login`] of their client.
-pub(super) const PATHS: [&str; 5] = [OWN_PASSWORD, USERS, ANY_PASSWORD, ROLES, TOKENS];
+pub(super) const PATHS: [&str; 6] = [
+    super::login::LOGIN,
+    OWN_PASSWORD,
+    USERS,
+    ANY_PASSWORD,
+    ROLES,
+    TOKENS,
+];
 
 /// The parameters of `DELETE /v1/tokens`. A name such as `..` could not be part of a path.
 pub(super) static REVOKE: [&Parameter; 1] = [&parameter::TOKEN_NAME];
@@ -198,7 +205,7 @@ fn new_token(
 }
 
 /// Reads a JSON body. `example` is a correct one, for error messages.
-async fn read(api: &Api, request: HttpRequest, example: &str) -> Result<Node, HttpError> {
+pub(super) async fn read(api: &Api, request: HttpRequest, example: &str) -> Result<Node, HttpError> {
     let (parts, body) = request.into_parts();
     Query::parse(parts.uri.query(), &[])?;
     json::parse(&api.read_body(&parts.headers, body).await?, example)
@@ -216,7 +223,7 @@ fn changed((header, answer): (Header, AuthAnswer)) -> Outcome {
     }
 }
 
-fn wrong(answer: AuthAnswer) -> HttpError {
+pub(super) fn wrong(answer: AuthAnswer) -> HttpError {
     unexpected(&Answer::Auth(Box::new(answer)))
 }
 

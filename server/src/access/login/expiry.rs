@@ -6,6 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use raftkv_protocol::RuleSource;
 use raftkv_tls::token::Expiry;
 
+use super::super::caller::expiry_at;
 use super::super::login_expiry::now;
 use super::super::login_token::LoginToken;
 use super::streams::{CLOCK_INTERVAL, next_clock_check};
@@ -36,8 +37,7 @@ impl Login {
     /// The time at which the token of a login by password expires, unless it is used before.
     pub(super) fn expiry_of_login(&self) -> Option<Expiry> {
         let end = self.caller.users.login_expiry.end(self.login_token()?.stamp())?;
-        // A time beyond the year 9999 is no expiry.
-        Expiry::at(UNIX_EPOCH.checked_add(Duration::from_secs(end))?).ok()
+        expiry_at(end)
     }
 
     /// Waits until the token of a login by password has expired.

@@ -4,8 +4,8 @@ use axum::routing::{delete, get, post, put};
 
 use super::super::documents::{self as doc, Kind};
 use super::super::{
-    authentication, backup, cluster, handlers, history, idempotency, kv, leases, limits, list, members,
-    parameter, scrub, top, txn, users, watch,
+    authentication, backup, cluster, handlers, history, idempotency, kv, leases, limits, list, login,
+    members, parameter, scrub, top, txn, users, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -367,6 +367,28 @@ pub(super) static CALLS: &[Call] = &[
             Method::Get,
             "/v1/top",
             "The heaviest users, addresses or prefixes of the whole cluster during the next second. For administrators.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::users::LogIn::schema),
+        answers: Content::Json(doc::users::LoginTokens::schema),
+        handler: || post(login::log_in),
+        ..call(
+            ("users", "log_in"),
+            Method::Post,
+            login::LOGIN,
+            "Exchanges a password for a token that expires after five minutes, and one with which to renew it.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::users::RenewLogin::schema),
+        answers: Content::Json(doc::users::LoginTokens::schema),
+        handler: || post(login::renew),
+        ..call(
+            ("users", "renew_login"),
+            Method::Post,
+            login::RENEWAL,
+            "Returns new tokens for a login that has not ended. A new password or the deletion of the user ends it.",
         )
     },
     Call {

@@ -11,6 +11,19 @@ use super::kinds::{answer, documents, json_name, request};
 use super::{Kind, Nullable, Octets, Schemas};
 
 documents! {
+    request LogIn<'n> {
+        user: &'n str = "The name of the user.",
+        password: &'n str = "The password. A named token of the user counts as one, and is returned as it is.",
+        ttl_seconds: Option<Seconds> = "Time after which the login ends unless it is renewed. Default and maximum: 300.",
+    }
+    request RenewLogin<'n> {
+        renewal_token: &'n str = "The renewal token of the login, or of its last renewal.",
+        ttl_seconds: Option<Seconds> = "Time after which the new tokens expire. Default and maximum: 300.",
+    }
+    answer LoginTokens<'a> {
+        token: &'a str = "The token for the header field Authorization.",
+        renewal_token: Nullable<String> = "A secret that is good only for a renewal, until the token expires. null for a named token.",
+    }
     request ChangePassword<'n> {
         current_password: &'n str = "The present password of the client's user. A token does not count as one.",
         new_password: &'n str = "The new password, 1 to 72 bytes.",

@@ -5,6 +5,7 @@ mod backup_role;
 mod connections;
 mod idempotency_keys;
 mod lockout;
+mod logins;
 mod node_rights;
 mod own_password;
 mod proxies;
