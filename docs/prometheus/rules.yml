@@ -188,7 +188,7 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: "{{ $labels.instance }} can not use its changed certificate files: newly revoked certificates still work, and its next start fails. Its log names the error."
+          summary: "{{ $labels.instance }} can not use its changed certificate files: its next start may fail, or admit revoked certificates. Its log names the error."
 
       - alert: RaftkvAccessReloadFailed
         expr: raftkv_access_reload_failed > 0

@@ -10,10 +10,10 @@ use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use x509_cert::Certificate;
 use x509_cert::der::Decode;
 
-use crate::files::authorities;
+use crate::files::Material;
 use crate::provider::provider;
 use crate::stand_in::{stand_in, stand_ins};
-use crate::{Peers, Signer, TlsError};
+use crate::{Peers, Signer};
 
 /// Authorities that sign nodes.
 #[derive(Debug)]
@@ -32,24 +32,24 @@ struct ClientAuthorities {
 }
 
 impl NodeAuthorities {
-    /// Reads the authorities for the node with the chain `own`; `None`: there are none.
-    pub(crate) fn read(
+    /// Determines the authorities for the node with the chain `own`; `None`: there are none.
+    pub(crate) fn of(
         peers: &Peers,
-        of_clients: Option<&Arc<RootCertStore>>,
+        read: &Material,
         own: &[CertificateDer<'static>],
-    ) -> Result<Option<NodeAuthorities>, TlsError> {
+    ) -> Option<NodeAuthorities> {
+        let of_clients = read.authorities.as_ref();
         let shared = |roots| NodeAuthorities {
             roots,
             of_clients: None,
         };
-        let (roots, may_overlap) = match peers {
-            Peers::Shared | Peers::Absent => return Ok(of_clients.cloned().map(shared)),
-            Peers::Separate(path) => (Arc::new(authorities(path)?), false),
-            Peers::Listed(path) => (Arc::new(authorities(path)?), true),
+        let Some(roots) = read.node_authorities.clone() else {
+            return of_clients.cloned().map(shared);
         };
+        let may_overlap = matches!(peers, Peers::Listed(_));
         // One authority signs nodes and clients, as with kubeadm. So it alone proves no node.
         if may_overlap && of_clients.is_some_and(|of_clients| has_signed(of_clients, own)) {
-            return Ok(Some(shared(roots)));
+            return Some(shared(roots));
         }
         let is_listed = |anchor: &TrustAnchor<'_>| may_overlap && roots.roots.contains(anchor);
         let anchors = of_clients.iter().flat_map(|store| store.roots.clone());
@@ -58,7 +58,7 @@ impl NodeAuthorities {
             listed: RootCertStore { roots: listed },
             others: RootCertStore { roots: others },
         });
-        Ok(Some(NodeAuthorities { roots, of_clients }))
+        Some(NodeAuthorities { roots, of_clients })
     }
 
     /// All authorities whose certificates may connect.

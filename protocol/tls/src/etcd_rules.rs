@@ -10,17 +10,16 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use x509_cert::Certificate;
-use x509_cert::certificate::Rfc5280;
-use x509_cert::crl::CertificateList;
 use x509_cert::der::Decode;
 
 use crate::files::Material;
 use crate::holder::{common_name, has_host};
 use crate::provider::provider;
+use crate::revocation::Revocations;
 use crate::{TlsError, TlsFiles};
 
 /// Settings of etcd for one port. With them, a revocation list counts by its serial numbers alone: for all
-/// authorities, and for each certificate of a chain.
+/// authorities, for each certificate of a chain, and even if it is older than the one before.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct EtcdRules {
@@ -83,12 +82,11 @@ impl Filter {
     pub(crate) fn new(holders: &Holders, files: &TlsFiles, read: &Material) -> Result<Filter, TlsError> {
         let mut revoked = BTreeSet::new();
         for list in &read.revoked {
-            let list = CertificateList::<Rfc5280>::from_der(list).map_err(|error| TlsError::Revoked {
+            let list = Revocations::of(list).map_err(|error| TlsError::Revoked {
                 path: files.revoked.clone().unwrap_or_default(),
                 reason: error.to_string(),
             })?;
-            let entries = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
-            revoked.extend(entries.iter().map(|one| one.serial_number.as_bytes().to_vec()));
+            revoked.extend(list.serials.into_keys());
         }
         let holders = holders.clone();
         Ok(Filter { holders, revoked })

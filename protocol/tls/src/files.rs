@@ -7,13 +7,12 @@ use std::time::SystemTime;
 
 use rustls::RootCertStore;
 use rustls::client::VerifierBuilderError;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use x509_cert::certificate::Rfc5280;
-use x509_cert::crl::CertificateList;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_cert::der::{self, Decode};
 
 use crate::TlsError;
+use crate::pem::PemFile;
+use crate::revocation::{self, Lists};
 
 /// Paths of the PEM files of one side. The files are read again when they change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,12 +27,28 @@ pub struct TlsFiles {
     pub revoked: Option<PathBuf>,
 }
 
-/// Content of the files.
-#[derive(Debug)]
+/// All files of one side.
+#[derive(Debug, Default)]
+pub(crate) struct Sources {
+    pub(crate) files: TlsFiles,
+    /// A separate certificate for dialling other nodes, and its key.
+    pub(crate) dialling: Option<(PathBuf, PathBuf)>,
+    /// Separate authorities of nodes.
+    pub(crate) node_authorities: Option<PathBuf>,
+    /// An older revocation list replaces a newer one, as in etcd.
+    pub(crate) allows_rollback: bool,
+}
+
+/// Content of the [`Sources`].
+#[derive(Clone, Debug)]
 pub(crate) struct Material {
-    pub(crate) identity: Option<Identity>,
+    pub(crate) identity: Option<Arc<Identity>>,
+    pub(crate) dialling: Option<Arc<Identity>>,
     pub(crate) authorities: Option<Arc<RootCertStore>>,
-    pub(crate) revoked: Vec<CertificateRevocationListDer<'static>>,
+    pub(crate) node_authorities: Option<Arc<RootCertStore>>,
+    pub(crate) revoked: Lists,
+    /// The certificates are in use already, and only the revocation lists are new.
+    pub(crate) is_in_use: bool,
 }
 
 /// Certificate and key that this side presents.
@@ -75,35 +90,72 @@ impl FileStamp {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp(Vec<Option<FileStamp>>);
 
-impl TlsFiles {
-    pub(crate) fn read(&self) -> Result<Material, TlsError> {
-        let identity = match (&self.certificate, &self.key) {
-            (Some(certificate), Some(key)) => {
-                let chain = certificates(certificate)?;
-                Some(Identity {
-                    expires: expiry(certificate, &chain)?,
-                    chain,
-                    key: private_key(key)?,
-                })
-            }
+impl From<TlsFiles> for Sources {
+    fn from(files: TlsFiles) -> Sources {
+        Sources {
+            files,
+            ..Sources::default()
+        }
+    }
+}
+
+impl Sources {
+    /// Reads all files except the revocation lists.
+    pub(crate) fn read_certificates(&self) -> Result<Material, TlsError> {
+        let own = match (&self.files.certificate, &self.files.key) {
+            (Some(certificate), Some(key)) => Some(identity(certificate, key)?),
             (None, None) => None,
             (Some(_), None) | (None, Some(_)) => return Err(TlsError::HalfIdentity),
         };
-        let authorities = self.authorities.as_deref().map(authorities).transpose()?;
-        let revoked = self.revoked.as_deref().map(revocation_lists).transpose()?;
+        let dialling = self.dialling.as_ref();
         Ok(Material {
-            identity,
-            authorities: authorities.map(Arc::new),
-            revoked: revoked.unwrap_or_default(),
+            identity: own,
+            dialling: dialling
+                .map(|(certificate, key)| identity(certificate, key))
+                .transpose()?,
+            authorities: self.files.authorities.as_deref().map(authorities).transpose()?,
+            node_authorities: self.node_authorities.as_deref().map(authorities).transpose()?,
+            revoked: Lists::new(),
+            is_in_use: false,
         })
     }
 
-    pub(crate) fn stamp(&self, also: &[PathBuf]) -> Stamp {
-        let files = [&self.certificate, &self.key, &self.authorities, &self.revoked];
-        let files = files.into_iter().flatten().chain(also);
-        Stamp(files.map(|path| FileStamp::of(path)).collect())
+    /// Reads the revocation lists that are to replace those in force.
+    pub(crate) fn read_lists(&self, in_force: &Lists) -> Result<Lists, TlsError> {
+        let Some(path) = &self.files.revoked else {
+            return Ok(Lists::new());
+        };
+        let lists = revocation::read(path)?;
+        if !self.allows_rollback && revocation::is_rollback(in_force, &lists) {
+            return Err(TlsError::Revoked {
+                path: path.clone(),
+                reason: "it is older than the list in use, and would admit revoked certificates again, as it will \
+                         after a restart: replace it with the newest list"
+                    .to_owned(),
+            });
+        }
+        Ok(lists)
     }
 
+    pub(crate) fn stamp(&self) -> Stamp {
+        let own = &self.files;
+        let files = [
+            &own.certificate,
+            &own.key,
+            &own.authorities,
+            &own.revoked,
+            &self.node_authorities,
+        ];
+        let dialling = self
+            .dialling
+            .iter()
+            .flat_map(|(certificate, key)| [certificate, key]);
+        let files = files.into_iter().flatten().chain(dialling);
+        Stamp(files.map(|path| FileStamp::of(path)).collect())
+    }
+}
+
+impl TlsFiles {
     /// Creates the error for authorities or revocation lists that cannot verify certificates.
     pub(crate) fn no_judge(&self, error: &VerifierBuilderError) -> TlsError {
         let reason = error.to_string();
@@ -130,26 +182,16 @@ impl TlsFiles {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    all_of(path, "certificate")
+    PemFile::read(path)?.all("certificate")
 }
 
-fn revocation_lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-    all_of(path, "certificate revocation list").or_else(|error| match std::fs::read(path) {
-        // etcd needs this form.
-        Ok(bytes) if CertificateList::<Rfc5280>::from_der(&bytes).is_ok() => Ok(vec![bytes.into()]),
-        _ => Err(error),
-    })
-}
-
-/// All items of one kind in a file; at least one.
-fn all_of<T: PemObject>(path: &Path, wanted: &'static str) -> Result<Vec<T>, TlsError> {
-    let found = T::pem_file_iter(path).map_err(|error| unread(path, wanted, error))?;
-    let items: Result<Vec<_>, _> = found.collect();
-    let items = items.map_err(|error| unread(path, wanted, error))?;
-    if items.is_empty() {
-        return Err(unread(path, wanted, pem::Error::NoItemsFound));
-    }
-    Ok(items)
+fn identity(certificate: &Path, key: &Path) -> Result<Arc<Identity>, TlsError> {
+    let chain = certificates(certificate)?;
+    Ok(Arc::new(Identity {
+        expires: expiry(certificate, &chain)?,
+        chain,
+        key: PemFile::read(key)?.private_key()?,
+    }))
 }
 
 fn expiry(path: &Path, chain: &[CertificateDer<'static>]) -> Result<SystemTime, TlsError> {
@@ -168,23 +210,12 @@ fn expiry(path: &Path, chain: &[CertificateDer<'static>]) -> Result<SystemTime, 
     Ok(expiries.into_iter().min().unwrap_or(SystemTime::UNIX_EPOCH))
 }
 
-fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let is_encrypted = || std::fs::read_to_string(path).is_ok_and(|text| text.contains("ENCRYPTED"));
-    PrivateKeyDer::from_pem_file(path).map_err(|error| match unread(path, "private key", error) {
-        TlsError::Content { path, wanted, .. } if is_encrypted() => TlsError::Content {
-            path,
-            wanted,
-            reason: "the key has a password; remove it with `openssl pkey -in FILE -out NEW`".to_owned(),
-        },
-        other => other,
-    })
-}
-
-pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
-    roots(certificates(path)?).map_err(|error| TlsError::Authority {
+fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+    let roots = roots(certificates(path)?).map_err(|error| TlsError::Authority {
         path: path.to_owned(),
         reason: error.to_string(),
-    })
+    })?;
+    Ok(Arc::new(roots))
 }
 
 /// Creates the set of trusted roots from these authorities.
@@ -196,16 +227,4 @@ pub(crate) fn roots(
         .into_iter()
         .try_for_each(|certificate| roots.add(certificate))?;
     Ok(roots)
-}
-
-fn unread(path: &Path, wanted: &'static str, error: pem::Error) -> TlsError {
-    let path = path.to_owned();
-    match error {
-        pem::Error::Io(source) => TlsError::Read { path, source },
-        other => TlsError::Content {
-            path,
-            wanted,
-            reason: other.to_string(),
-        },
-    }
 }

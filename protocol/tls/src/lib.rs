@@ -25,9 +25,11 @@ mod files;
 mod holder;
 #[cfg(feature = "mint")]
 pub mod mint;
+mod pem;
 mod provider;
 mod read_size;
 mod reload;
+mod revocation;
 mod session;
 mod settings;
 mod stand_in;
@@ -37,6 +39,8 @@ pub mod token;
 /// Items that only the crates of raftkv use. This module is unstable: any release can change its interface.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "mint")]
+    pub use crate::mint::list::RevocationList;
     pub use crate::stream::Detached;
 }
 

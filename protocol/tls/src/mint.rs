@@ -1,23 +1,21 @@
 //! Creation of a private certificate authority and of the certificates that it signs.
 
+pub(crate) mod list;
+
 use std::time::{Duration, SystemTime};
 
 use rcgen::string::Ia5String;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose,
-    IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType, SerialNumber,
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SanType,
 };
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
+use rustls::pki_types::CertificateDer;
 use thiserror::Error;
-use x509_cert::Certificate;
-use x509_cert::certificate::Rfc5280;
-use x509_cert::crl::CertificateList;
-use x509_cert::der::{self, Decode};
 
 use crate::authorities::judge_server;
 use crate::files::roots;
 use crate::holder::MINTED_AUTHORITY;
+use crate::pem::{self, PemError};
 
 /// Lifetime of an authority. Long, because replacing an authority requires changes on every machine.
 const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
@@ -25,13 +23,19 @@ const AUTHORITY_LIFETIME: Duration = Duration::from_secs(20 * 365 * 86_400);
 /// Allowance for clocks of other machines that are slow.
 const CLOCK_ALLOWANCE: Duration = Duration::from_secs(3600);
 
-/// Reason why a certificate cannot be created.
+/// Reason why a certificate cannot be created or revoked.
 #[derive(Debug, Error)]
-#[error("cannot make this certificate: {0}")]
+#[error("{0}")]
 pub struct MintError(String);
 
 impl From<rcgen::Error> for MintError {
     fn from(error: rcgen::Error) -> MintError {
+        MintError(format!("cannot make this certificate: {error}"))
+    }
+}
+
+impl From<PemError> for MintError {
+    fn from(error: PemError) -> MintError {
         MintError(error.to_string())
     }
 }
@@ -100,7 +104,7 @@ impl Authority {
     /// # Errors
     /// If the key does not belong to the certificate: certificates signed with it would not be trusted.
     pub fn open(minted: &Minted) -> Result<Authority, MintError> {
-        let key = KeyPair::from_pem(&minted.key)?;
+        let key = KeyPair::try_from(&pem::private_key(minted.key.as_bytes())?)?;
         let issuer = Issuer::new(authority_params(&key), key);
         let authority = Authority { issuer };
         let sample = Holder::Node {
@@ -146,65 +150,6 @@ impl Authority {
     }
 }
 
-impl Authority {
-    /// Creates an empty certificate revocation list.
-    ///
-    /// # Errors
-    /// If the list cannot be signed.
-    pub fn revoke_none(&self) -> Result<String, MintError> {
-        self.sign_list(Vec::new())
-    }
-
-    /// Adds a certificate to a certificate revocation list. Both are in PEM form.
-    ///
-    /// # Errors
-    /// If the certificate was signed by another authority, or one of the two cannot be read.
-    pub fn revoke(&self, list: &str, certificate: &str) -> Result<String, MintError> {
-        let certificate = read(certificate)?;
-        // Any signed certificate contains the name of this authority as its issuer.
-        let sample = self.issue("sample", &Holder::Client, CLOCK_ALLOWANCE)?;
-        let sample = read(&sample.certificate)?;
-        if certificate.tbs_certificate().issuer() != sample.tbs_certificate().issuer() {
-            return Err(MintError(
-                "this certificate was signed by another authority".to_owned(),
-            ));
-        }
-        let list = CertificateRevocationListDer::from_pem_slice(list.as_bytes())
-            .map_err(|error| MintError(error.to_string()))?;
-        let list = CertificateList::<Rfc5280>::from_der(&list).map_err(unreadable)?;
-        let before = list.tbs_cert_list.revoked_certificates.unwrap_or_default();
-        let mut revoked: Vec<_> = before
-            .into_iter()
-            .map(|one| {
-                revoked(
-                    one.serial_number.as_bytes(),
-                    SystemTime::UNIX_EPOCH + one.revocation_date.to_unix_duration(),
-                )
-            })
-            .collect();
-        let serial = certificate.tbs_certificate().serial_number().as_bytes();
-        if !revoked.iter().any(|one| one.serial_number.as_ref() == serial) {
-            revoked.push(self::revoked(serial, SystemTime::now()));
-        }
-        self.sign_list(revoked)
-    }
-
-    fn sign_list(&self, revoked_certs: Vec<RevokedCertParams>) -> Result<String, MintError> {
-        let now = SystemTime::now();
-        let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let list = CertificateRevocationListParams {
-            this_update: (now - CLOCK_ALLOWANCE).into(),
-            // A list is valid until it is replaced.
-            next_update: (now + AUTHORITY_LIFETIME).into(),
-            crl_number: SerialNumber::from(since.as_secs()),
-            issuing_distribution_point: None,
-            revoked_certs,
-            key_identifier_method: KeyIdMethod::Sha256,
-        };
-        Ok(list.signed_by(&self.issuer)?.pem()?)
-    }
-}
-
 /// Creates a server certificate that signs itself, like that of etcd's `--auto-tls`.
 ///
 /// # Errors
@@ -225,29 +170,9 @@ pub fn self_signed(hosts: &[String], lifetime: Duration) -> Result<Minted, MintE
     })
 }
 
-fn revoked(serial: &[u8], at: SystemTime) -> RevokedCertParams {
-    RevokedCertParams {
-        serial_number: SerialNumber::from_slice(serial),
-        revocation_time: at.into(),
-        reason_code: None,
-        invalidity_date: None,
-    }
-}
-
-/// Parses the first certificate, which is the holder's.
-fn read(certificate: &str) -> Result<Certificate, MintError> {
-    let leaf = parse(certificate)?.into_iter().next();
-    let leaf = leaf.ok_or_else(|| MintError("no certificate found".to_owned()))?;
-    Certificate::from_der(&leaf).map_err(unreadable)
-}
-
-fn unreadable(error: der::Error) -> MintError {
-    MintError(error.to_string())
-}
-
-fn parse(certificate: &str) -> Result<Vec<CertificateDer<'static>>, MintError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
-    found.map_err(|error| MintError(error.to_string()))
+/// Returns at least one certificate.
+fn parse(certificates: &str) -> Result<Vec<CertificateDer<'static>>, MintError> {
+    Ok(pem::all(certificates.as_bytes())?)
 }
 
 /// Parameters of an authority's certificate. They depend only on its key, so that the key is enough to

@@ -2,12 +2,12 @@
 //! without a restart.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 use std::time::{Duration, Instant};
 
 use crate::TlsError;
-use crate::files::{Material, Stamp, TlsFiles};
+use crate::files::{Material, Sources, Stamp, TlsFiles};
+use crate::revocation::Lists;
 
 /// Minimum interval between two checks of the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,8 +19,8 @@ pub enum Reload {
     Same,
     /// The files have changed. New connections use the new content.
     Renewed,
-    /// The files have changed, but the new content is invalid. The previous one stays in use. Returned once
-    /// for each change.
+    /// The files have changed, but the revocation lists or the certificates are invalid. The previous content of
+    /// that part stays in use, while the other part may be new. Returned once for each change.
     Failed(TlsError),
 }
 
@@ -29,9 +29,7 @@ type Make<T> = dyn Fn(&TlsFiles, &Material) -> Result<T, TlsError> + Send + Sync
 
 /// A value built from files.
 pub(crate) struct Reloading<T> {
-    files: TlsFiles,
-    /// Further files that `make` reads itself.
-    also: Vec<PathBuf>,
+    sources: Sources,
     make: Box<Make<T>>,
     /// Locked only briefly, never while a file is read.
     made: Mutex<Arc<T>>,
@@ -42,7 +40,7 @@ pub(crate) struct Reloading<T> {
 impl<T> fmt::Debug for Reloading<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reloading")
-            .field("files", &self.files)
+            .field("sources", &self.sources)
             .finish_non_exhaustive()
     }
 }
@@ -51,24 +49,26 @@ impl<T> fmt::Debug for Reloading<T> {
 struct Look {
     stamp: Stamp,
     at: Instant,
+    /// The content from which the current value was built.
+    in_force: Material,
 }
 
 impl<T> Reloading<T> {
     pub(crate) fn new(
-        files: TlsFiles,
-        also: Vec<PathBuf>,
+        sources: Sources,
         make: impl Fn(&TlsFiles, &Material) -> Result<T, TlsError> + Send + Sync + 'static,
     ) -> Result<Reloading<T>, TlsError> {
         // Taken before the files are read, so that the next check detects a change in between.
-        let stamp = files.stamp(&also);
-        let made = Arc::new(make(&files, &files.read()?)?);
+        let stamp = sources.stamp();
+        let mut in_force = sources.read_certificates()?;
+        in_force.revoked = sources.read_lists(&Lists::new())?;
+        let made = Arc::new(make(&sources.files, &in_force)?);
         let at = Instant::now();
         Ok(Reloading {
-            files,
-            also,
+            sources,
             make: Box::new(make),
             made: Mutex::new(made),
-            look: Mutex::new(Look { stamp, at }),
+            look: Mutex::new(Look { stamp, at, in_force }),
         })
     }
 
@@ -88,18 +88,52 @@ impl<T> Reloading<T> {
             return Reload::Same;
         }
         look.at = now;
-        let stamp = self.files.stamp(&self.also);
+        let stamp = self.sources.stamp();
         if stamp == look.stamp {
             return Reload::Same;
         }
         look.stamp = stamp;
-        match self.files.read().and_then(|read| (self.make)(&self.files, &read)) {
-            Ok(made) => {
-                *self.made.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(made);
-                Reload::Renewed
-            }
+        match self.renew(&mut look.in_force) {
+            Ok(()) => Reload::Renewed,
             Err(error) => Reload::Failed(error),
         }
+    }
+
+    /// Applies the files together, as a new authority needs it. If that fails, the revocation lists and the certificates
+    /// are tried separately, so that a certificate without its key delays no revocation, and a lost list no renewal.
+    fn renew(&self, in_force: &mut Material) -> Result<(), TlsError> {
+        let certificates = self.sources.read_certificates();
+        let lists = self.sources.read_lists(&in_force.revoked);
+        let (only_certificates, only_lists) =
+            (certificates.as_ref().ok().cloned(), lists.as_ref().ok().cloned());
+        let together = certificates.and_then(|new| {
+            self.apply(
+                Material {
+                    revoked: lists?,
+                    ..new
+                },
+                in_force,
+            )
+        });
+        if together.is_err() {
+            let with_new_lists = only_lists.map(|revoked| Material {
+                revoked,
+                is_in_use: true,
+                ..in_force.clone()
+            });
+            // The first error is the one to report.
+            drop(with_new_lists.map(|material| self.apply(material, in_force)));
+            let revoked = in_force.revoked.clone();
+            drop(only_certificates.map(|new| self.apply(Material { revoked, ..new }, in_force)));
+        }
+        together
+    }
+
+    fn apply(&self, material: Material, in_force: &mut Material) -> Result<(), TlsError> {
+        let made = (self.make)(&self.sources.files, &material)?;
+        *self.made.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(made);
+        *in_force = material;
+        Ok(())
     }
 }
 
@@ -119,17 +153,16 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let slow = directory.path().join("authorities");
         fs::write(&slow, "").unwrap();
-        let files = TlsFiles::default();
-        let reloading = Reloading::new(files, Vec::new(), |_, _| Ok(1)).unwrap();
+        let make = |_: &TlsFiles, read: &Material| Ok(if read.authorities.is_some() { 2 } else { 1 });
+        let reloading = Reloading::new(Sources::default(), make).unwrap();
         // A pipe is a file whose reader waits until the writer is done.
         fs::remove_file(&slow).unwrap();
         assert!(Command::new("mkfifo").arg(&slow).status().unwrap().success());
         let reloading = Reloading {
-            files: TlsFiles {
+            sources: Sources::from(TlsFiles {
                 authorities: Some(slow.clone()),
                 ..TlsFiles::default()
-            },
-            make: Box::new(|_, _| Ok(2)),
+            }),
             ..reloading
         };
         let later = Instant::now() + LOOK_INTERVAL;

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 
 use crate::authorities::{NodeAuthorities, leaf_and_between};
 use crate::etcd_rules::{AnyServer, Checks, EtcdRules, Filter, Filtered};
-use crate::files::{Identity, Material};
+use crate::files::{Identity, Material, Sources};
 use crate::holder::{NodeUse, Signer, Subject, excludes_servers, is_for_both_ends};
 use crate::provider::{WithStandIns, certified_key, provider, with_tls12_suites};
 use crate::reload::{Reload, Reloading};
@@ -118,17 +118,21 @@ impl ServerTls {
         rules: Option<EtcdRules>,
     ) -> Result<ServerTls, TlsError> {
         let http = tls12_suites.map_or_else(provider, |names| with_tls12_suites(&names));
-        let mut also = match &peers {
-            Peers::Separate(path) | Peers::Listed(path) => vec![path.clone()],
-            Peers::Shared | Peers::Absent => Vec::new(),
+        let node_authorities = match &peers {
+            Peers::Separate(path) | Peers::Listed(path) => Some(path.clone()),
+            Peers::Shared | Peers::Absent => None,
         };
-        let dialling = rules.iter().filter_map(|rules| rules.dialling.clone());
-        also.extend(dialling.flat_map(<[PathBuf; 2]>::from));
         if clients == ClientCertificates::Required && files.authorities.is_none() {
             return Err(TlsError::NoAuthority);
         }
+        let sources = Sources {
+            files,
+            dialling: rules.as_ref().and_then(|rules| rules.dialling.clone()),
+            node_authorities,
+            allows_rollback: rules.is_some(),
+        };
         Ok(ServerTls {
-            reloading: Reloading::new(files, also, move |files, read| {
+            reloading: Reloading::new(sources, move |files, read| {
                 node(files, read, clients, &peers, &http, rules.as_ref())
             })?,
         })
@@ -264,14 +268,20 @@ fn judge_client(
 
 /// Takes the verdict of other nodes on this node's own certificate, so that an error shows at startup and not at
 /// each of their connections. Ignores the validity period: the clock can be wrong for a moment, and an
-/// expired certificate can be renewed.
-fn judge_own(file: Option<&PathBuf>, judged: Result<(), rustls::Error>) -> Result<(), TlsError> {
-    use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
+/// expired certificate can be renewed. A list that revokes the certificate in use is accepted too, because a leaked
+/// key of this very node must not keep its access.
+fn judge_own(
+    file: Option<&PathBuf>,
+    read: &Material,
+    judged: Result<(), rustls::Error>,
+) -> Result<(), TlsError> {
+    use rustls::CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext, Revoked};
     match judged {
         Ok(())
         | Err(rustls::Error::InvalidCertificate(
             Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
         )) => Ok(()),
+        Err(rustls::Error::InvalidCertificate(Revoked)) if read.is_in_use => Ok(()),
         Err(source) => Err(TlsError::Unfit {
             certificate: file.cloned().unwrap_or_default(),
             source,
@@ -292,9 +302,7 @@ impl ClientTls {
     /// If a file cannot be used, or no authority is configured.
     pub fn new(files: TlsFiles) -> Result<ClientTls, TlsError> {
         Ok(ClientTls {
-            reloading: Reloading::new(files, Vec::new(), |files, read| {
-                client(files, read, NATIVE_VERSIONS)
-            })?,
+            reloading: Reloading::new(files.into(), |files, read| client(files, read, NATIVE_VERSIONS))?,
         })
     }
 
@@ -303,7 +311,7 @@ impl ClientTls {
     /// # Errors
     /// As for [`ClientTls::new`].
     pub fn for_grpc(files: TlsFiles) -> Result<ClientTls, TlsError> {
-        let reloading = Reloading::new(files, Vec::new(), |files, read| {
+        let reloading = Reloading::new(files.into(), |files, read| {
             let mut config = client(files, read, HTTP_VERSIONS)?;
             config.alpn_protocols = vec![b"h2".to_vec()];
             Ok(config)
@@ -353,19 +361,17 @@ fn node(
     http: &Arc<CryptoProvider>,
     etcd: Option<&EtcdRules>,
 ) -> Result<Node, TlsError> {
-    let identity = read.identity.as_ref().ok_or(TlsError::HalfIdentity)?;
+    let identity = read.identity.as_deref().ok_or(TlsError::HalfIdentity)?;
     let rules = etcd.cloned().unwrap_or_default();
     let mut dialling = files.clone();
-    let separate = rules.dialling.map(|(certificate, key)| {
+    if let Some((certificate, key)) = rules.dialling {
         (dialling.certificate, dialling.key) = (Some(certificate), Some(key));
-        dialling.read()?.identity.ok_or(TlsError::HalfIdentity)
-    });
-    let separate = separate.transpose()?;
-    let outgoing = separate.as_ref().unwrap_or(identity);
+    }
+    let outgoing = read.dialling.as_deref().unwrap_or(identity);
     // With the rules of etcd, the filters apply the revocation lists.
     let revoked = if etcd.is_some() { &[] } else { &read.revoked[..] };
     let filter = |holders| etcd.map_or_else(|| Ok(Filter::default()), |_| Filter::new(holders, files, read));
-    let nodes = NodeAuthorities::read(peers, read.authorities.as_ref(), &identity.chain)?;
+    let nodes = NodeAuthorities::of(peers, read, &identity.chain);
     let judge = nodes
         .as_ref()
         .filter(|_| rules.checks == Checks::BothEnds)
@@ -374,11 +380,15 @@ fn node(
     if let Some(nodes) = &nodes
         && (*peers != Peers::Absent || (etcd.is_none() && excludes_servers(&identity.chain[0])))
     {
-        judge_own(files.certificate.as_ref(), nodes.judge(&identity.chain).map(drop))?;
+        judge_own(
+            files.certificate.as_ref(),
+            read,
+            nodes.judge(&identity.chain).map(drop),
+        )?;
         let as_client = judge
             .as_ref()
             .map(|judge| judge_client(&**judge, &outgoing.chain));
-        judge_own(dialling.certificate.as_ref(), as_client.unwrap_or(Ok(())))?;
+        judge_own(dialling.certificate.as_ref(), read, as_client.unwrap_or(Ok(())))?;
     }
     let of_clients = filter(&rules.clients)?;
     let judge = judge.map(|judge| Arc::new(Filtered(judge, of_clients)) as Arc<dyn ClientCertVerifier>);
@@ -400,7 +410,8 @@ fn node(
         authorities: nodes,
         judge,
         own: Subject::of(&identity.chain[0], Some(Signer::Shared)),
-        dialler: separate
+        dialler: read
+            .dialling
             .as_ref()
             .map(|own| Subject::of(&own.chain[0], Some(Signer::Shared))),
         filter: filter(&rules.nodes)?,
@@ -454,7 +465,7 @@ fn acceptor(
 fn client(files: &TlsFiles, read: &Material, versions: Versions) -> Result<ClientConfig, TlsError> {
     let roots = read.authorities.as_ref().ok_or(TlsError::NoAuthority)?;
     let judge = judge_of_servers(files, &read.revoked, roots)?;
-    dialler(files, read.identity.as_ref(), judge, versions)
+    dialler(files, read.identity.as_deref(), judge, versions)
 }
 
 fn judge_of_servers(

@@ -6,6 +6,8 @@
 
 #[path = "connections/openssl.rs"]
 mod openssl;
+#[path = "connections/reloads.rs"]
+mod reloads;
 
 use std::io;
 use std::path::Path;

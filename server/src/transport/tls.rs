@@ -43,7 +43,7 @@ pub(crate) struct Tls {
     users: Arc<Users>,
     /// Signals that the files were read again.
     renewals: watch::Sender<()>,
-    /// The last change of the files is invalid, and not in force.
+    /// The last change of the files is invalid, and not wholly in force.
     reload_failed: AtomicBool,
     warned_at: Mutex<Option<Instant>>,
     refused: AtomicU64,
@@ -112,21 +112,21 @@ impl Tls {
     /// Reads changed files again. Only for threads that may wait for a disk.
     fn look(&self) {
         match self.node.look() {
-            Reload::Same => {}
+            Reload::Same => return,
             Reload::Renewed => {
                 self.reload_failed.store(false, Ordering::Relaxed);
                 tracing::info!("certificate files reloaded");
-                self.renewals.send_replace(());
             }
             Reload::Failed(error) => {
                 self.reload_failed.store(true, Ordering::Relaxed);
                 tracing::error!(
                     %error,
-                    "failed to reload the certificate files: new connections use the previous ones. Until the \
-                     files are corrected, new revocations have no effect, and the next start fails"
+                    "failed to reload a certificate file: its previous content stays in force until it is corrected"
                 );
             }
         }
+        // Even after a failure, a new revocation list can be in force.
+        self.renewals.send_replace(());
     }
 
     pub(crate) fn known(&self) -> MutexGuard<'_, KnownNodes> {

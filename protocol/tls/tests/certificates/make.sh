@@ -19,7 +19,9 @@ openssl ecparam -genkey -noout -name secp521r1 -out p521.key
 openssl pkey -in p521.key -out p521-pkcs8.key
 openssl pkey -in p256.key -aes128 -passout pass:test -out password.key
 openssl genpkey -algorithm ed448 -out ed448.key
-root ca ca
+openssl genrsa -traditional -out rsa.key 2048
+openssl genpkey -algorithm ed25519 -out ed25519.key
+for name in ca rsa ed25519; do root $name $name; done
 root p521-ca p521
 for name in version-1 revoked; do issue $name p256 ca ca; done
 issue below-version-1 p256 version-1 p256

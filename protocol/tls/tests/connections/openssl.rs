@@ -62,6 +62,57 @@ fn an_unusable_key_is_reported_with_its_cause() {
     }
 }
 
+#[test]
+fn the_content_of_a_key_counts_and_not_its_label_or_headers() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // SEC 1, PKCS #8, PKCS #1, and Ed25519 in PKCS #8.
+    for (name, key) in [
+        ("p521", "p521"),
+        ("p521", "p521-pkcs8"),
+        ("rsa", "rsa"),
+        ("ed25519", "ed25519"),
+    ] {
+        let read =
+            |name, ending| std::fs::read_to_string(format!("tests/certificates/{name}.{ending}")).unwrap();
+        let (certificate, text) = (read(name, "pem"), read(key, "key"));
+        let lines = text.lines().skip_while(|line| !line.contains("PRIVATE")).skip(1);
+        let body = Vec::from_iter(lines.take_while(|line| !line.starts_with('-'))).join("\r\n");
+        for label in ["", "RSA ", "EC ", "ED25519 "] {
+            for headers in ["", "Comment: a\n", "Comment: a\nName: b\n\n"] {
+                let block = format!(
+                    "-----BEGIN {label}PRIVATE KEY-----\n{headers}{body}\n-----END {label}PRIVATE KEY-----\n"
+                );
+                std::fs::write(&file, block + &certificate).unwrap();
+                let both = Some(file.path().to_owned());
+                let loaded = ClientTls::new(TlsFiles {
+                    certificate: both.clone(),
+                    key: both,
+                    ..files(name, key, "ca")
+                });
+                assert!(loaded.is_ok(), "{key}, {label:?}, {headers:?}: {loaded:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_bundle_that_is_cut_off_is_reported_as_such() {
+    let whole = std::fs::read_to_string("tests/certificates/ca.pem").unwrap();
+    let bundle = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&bundle, whole.clone() + &whole[..200]).unwrap();
+    let error = ClientTls::new(TlsFiles {
+        authorities: Some(bundle.path().to_owned()),
+        ..TlsFiles::default()
+    });
+    assert_eq!(
+        error.unwrap_err().to_string(),
+        format!(
+            "cannot read {}: it is cut off, because a PEM block has no END line: copy the file again",
+            bundle.path().display()
+        )
+    );
+}
+
 #[tokio::test]
 async fn authorities_servers_and_clients_can_have_p521_keys() {
     let outcome = accepted(
