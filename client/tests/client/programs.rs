@@ -186,52 +186,6 @@ async fn completions_are_printed_for_a_shell() {
     assert!(String::from_utf8(output.stdout).unwrap().contains("_kvctl"));
 }
 
-/// Runs a line of `kvctl certificate` that must succeed, and returns its standard error.
-async fn certificate_warnings(directory: &std::path::Path, line: &str) -> String {
-    let mut arguments = vec!["certificate"];
-    arguments.extend(line.split(' '));
-    arguments.extend(["--directory", directory.to_str().unwrap()]);
-    let output = kvctl("127.0.0.1:1", &arguments).await;
-    let said = String::from_utf8(output.stderr).unwrap();
-    assert_eq!(output.status.code(), Some(0), "{said}");
-    said
-}
-
-#[tokio::test]
-async fn a_renewal_in_the_wrong_directory_warns_of_its_new_authority() {
-    let place = tempfile::tempdir().unwrap();
-    let said = certificate_warnings(place.path(), "client root --renew").await;
-    assert!(said.contains("signed by a new authority"), "{said}");
-}
-
-#[tokio::test]
-async fn a_renewal_warns_of_the_hosts_that_it_drops() {
-    let place = tempfile::tempdir().unwrap();
-    let warnings = async |line| certificate_warnings(place.path(), line).await;
-    assert_eq!(warnings("node n1 --host n1,10.0.0.1").await, "");
-    assert_eq!(
-        warnings("node n1 --host db.example,10.0.0.1,::1,N1 --renew").await,
-        ""
-    );
-    let said = warnings("node n1 --host n1 --renew").await;
-    assert!(
-        said.contains("no longer covers db.example,10.0.0.1,::1, so"),
-        "{said}"
-    );
-}
-
-#[tokio::test]
-async fn a_lost_revocation_list_is_not_replaced_silently() {
-    let place = tempfile::tempdir().unwrap();
-    assert_eq!(certificate_warnings(place.path(), "client bob").await, "");
-    assert_eq!(certificate_warnings(place.path(), "revoke bob").await, "");
-    for line in ["client eve", "revoke eve"] {
-        std::fs::remove_file(place.path().join("ca.crl")).unwrap();
-        let said = certificate_warnings(place.path(), line).await;
-        assert!(said.contains("without any earlier revocation"), "{line}: {said}");
-    }
-}
-
 #[tokio::test]
 async fn certificates_are_made_kept_and_renewed() {
     let place = tempfile::tempdir().unwrap();
@@ -278,14 +232,10 @@ async fn certificates_are_made_kept_and_renewed() {
     assert_eq!(code, Some(0), "{said}");
     assert_eq!(flags, format!("--tls-crl {directory}/ca.crl\n"));
     assert_ne!(read("ca.crl"), none);
-    for (name, expected) in [
-        ("nobody", "cannot read"),
-        ("../carol", "can not be a file name"),
-        ("ca", "can not be a file name"),
-    ] {
+    for name in ["nobody", "../carol", "ca"] {
         let (code, _, said) = certificate(&["revoke", name]).await;
         assert_eq!(code, Some(2), "{name}: {said}");
-        assert!(said.contains(expected), "{name}: {said}");
+        assert!(said.contains("neither a file"), "{name}: {said}");
     }
 
     for (line, expected) in [

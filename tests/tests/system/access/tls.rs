@@ -1,6 +1,8 @@
 //! Tests of a cluster with TLS: it works like one without, and clients without a valid certificate are
 //! refused.
 
+mod authority;
+
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, TcpStream as StdStream};
 use std::process::Command;
@@ -332,7 +334,14 @@ fn a_clients_certificate_makes_no_node() {
 #[test]
 fn a_certificate_that_does_not_name_its_node_is_reported() {
     let (mut cluster, certificates) = prepare(1, &[]);
-    certificates.issue(&["node", "node", "--host", "elsewhere.example", "--renew"]);
+    certificates.issue(&[
+        "node",
+        "node",
+        "--host",
+        "elsewhere.example",
+        "--renew",
+        "--force",
+    ]);
     cluster.node_mut(0).start();
     wait_for(
         "a message about the host name",

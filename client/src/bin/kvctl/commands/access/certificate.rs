@@ -1,12 +1,16 @@
 //! `kvctl certificate`
 
-use std::io::{self, Write};
+mod directory;
+mod error;
+mod files;
+mod index;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use raftkv_tls::mint::{Authority, Holder, Minted};
+use raftkv_tls::mint::Holder;
 use serde_json::json;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -14,16 +18,21 @@ use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
+use self::directory::{AUTHORITY, Directory, Issuer};
+use self::error::CertificateError;
+use self::files::{Pair, exists};
+use self::index::{Serial, hex};
 use crate::connection::Options;
+use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Format};
 
 /// Create and revoke TLS certificates, signed by your own authority
 ///
 /// The first certificate also creates the authority: ca.pem, the certificate that every node and client
-/// trusts (--tls-ca); ca.crl, the list of revoked certificates (--tls-crl of the nodes); and ca.key, the
-/// private key that signs. Keep ca.key where you create certificates, never on the nodes: anyone who has it
-/// can create a certificate of a node.
+/// trusts (--tls-ca); ca.crl, the list of revoked certificates (--tls-crl of the nodes); ca.index, the record
+/// of all certificates; and ca.key, the private key that signs.
+/// Keep ca.key where you create certificates, never on the nodes: anyone who has it can create a certificate of a node.
 ///
 /// Example: kvctl certificate node node1 --host 10.0.0.1,node1.example.com
 #[derive(Args, Debug)]
@@ -57,24 +66,17 @@ enum Action {
         #[command(flatten)]
         place: Place,
     },
-    /// Revoke a certificate: add it to the list ca.crl
+    /// Revoke all certificates of a name, or the one in a file: add them to the list ca.crl
     ///
-    /// Copy the new list over the old one on every node; nodes that were started with --tls-crl
-    /// notice the change. The certificate in NAME.pem is the one that is revoked, so revoke it
-    /// before you replace it with --renew.
+    /// A name covers the certificates that --renew has replaced, too. Copy the new list over the old one
+    /// on every node; nodes that were started with --tls-crl notice the change.
     Revoke {
-        /// Name of the certificate's owner: the base name of its files
-        name: String,
+        /// Name of the certificates' owner, which is the base name of its files, or the path of a certificate
+        #[arg(value_name = "NAME|FILE")]
+        target: PathBuf,
         #[command(flatten)]
         directory: Directory,
     },
-}
-
-#[derive(Args, Debug)]
-struct Directory {
-    /// Directory of the files
-    #[arg(long = "directory", value_name = "DIR", default_value = "certificates")]
-    path: PathBuf,
 }
 
 #[derive(Args, Debug)]
@@ -87,43 +89,50 @@ struct Place {
     /// Replace an existing certificate. Servers and clients that use it read the new one automatically
     #[arg(long)]
     renew: bool,
+    /// Confirm a renewal that drops a host of the existing certificate
+    #[arg(long)]
+    force: bool,
 }
 
 impl CertificateArguments {
     pub(crate) fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let (name, holder, place) = match &self.action {
+        match &self.action {
             Action::Node { name, hosts, place } => {
                 let hosts = hosts.clone();
-                (name, Holder::Node { hosts }, place)
+                place.issue(options, name, &Holder::Node { hosts })
             }
-            Action::Client { name, place } => (name, Holder::Client, place),
-            Action::Revoke { name, directory } => return revoke(options, name, &directory.path),
-        };
-        check_holder(name)?;
-        let directory = &place.directory.path;
-        let files = Files::of(directory, name);
-        if files.certificate.exists() && !place.renew {
-            return Err(Trouble::CertificateThere {
-                path: files.certificate,
-            });
+            Action::Client { name, place } => place.issue(options, name, &Holder::Client),
+            Action::Revoke { target, directory } => revoke(options, target, directory),
         }
-        std::fs::create_dir_all(directory).map_err(|source| Trouble::WriteFile {
-            path: directory.clone(),
-            source,
-        })?;
-        let ca = Files::of(directory, AUTHORITY).certificate;
-        if place.renew && !ca.exists() {
-            eprintln!(
-                "kvctl: warning: {} does not exist, so this certificate is signed by a new authority, which no \
-                 running node or client trusts. To renew one, name the directory of its authority with --directory",
-                ca.display()
-            );
+    }
+}
+
+impl Place {
+    fn issue(&self, options: &Options, name: &str, holder: &Holder) -> Result<Outcome, Trouble> {
+        if !is_holder(name) {
+            return Err(CertificateError::Name(name.to_owned()).into());
         }
-        let authority = authority(directory)?;
-        let lifetime = Duration::from_secs(u64::from(place.days) * 86_400);
-        let former_hosts = hosts_of(&files.certificate).unwrap_or_default();
-        files.write(&authority.issue(name, &holder, lifetime)?)?;
-        warn_of_dropped_hosts(former_hosts, &files.certificate);
+        if !self.renew {
+            self.directory.create_authority()?;
+        }
+        let mut issuer = self.directory.open()?;
+        let files = Pair::of(&self.directory.path, name);
+        if let Some(path) = files.existing() {
+            if !self.renew {
+                return Err(CertificateError::Exists(path).into());
+            }
+            // Unknown files may be those of an authority. Those of a recorded name may be damaged, or half written.
+            if issuer.adopt(name).is_err() && issuer.issued(name).is_none() {
+                return Err(CertificateError::Foreign(path).into());
+            }
+        }
+        let lifetime = Duration::from_secs(u64::from(self.days) * 86_400);
+        let minted = issuer.authority.issue(name, holder, lifetime)?;
+        if !self.force {
+            confirm_dropped_hosts(&files.certificate, &minted.certificate)?;
+        }
+        issuer.deliver(name, &minted)?;
+        let ca = self.directory.authority().certificate;
         let (certificate, key) = (files.certificate.display(), files.key.display());
         output::write_change(&match options.output {
             Format::Text | Format::Table => format!(
@@ -135,30 +144,31 @@ impl CertificateArguments {
                 "authority": ca.display().to_string(),
                 "certificate": certificate.to_string(),
                 "key": key.to_string(),
-                "days": place.days,
+                "days": self.days,
             })),
         })?;
         Ok(Outcome::Done)
     }
 }
 
-/// Warns if the renewed certificate lacks a host of the one that it has replaced.
-fn warn_of_dropped_hosts(mut former_hosts: Vec<String>, certificate: &Path) {
-    let hosts = hosts_of(certificate).unwrap_or_default();
-    former_hosts.retain(|host| !hosts.contains(host));
-    if !former_hosts.is_empty() {
-        eprintln!(
-            "kvctl: warning: {} no longer covers {}, so clients and nodes that connect there will refuse it. \
-             To keep these hosts, renew it again and add them to --host",
-            certificate.display(),
-            former_hosts.join(",")
-        );
+/// Guards a renewal that lacks a host of the certificate in the file `former`.
+fn confirm_dropped_hosts(former: &Path, renewed: &str) -> Result<(), Trouble> {
+    let kept = hosts_of(renewed.as_bytes()).unwrap_or_default();
+    let mut dropped = hosts_of(&std::fs::read(former).unwrap_or_default()).unwrap_or_default();
+    dropped.retain(|host| !kept.contains(host));
+    if dropped.is_empty() {
+        return Ok(());
     }
+    confirm::doubtful_change(&format!(
+        "the new certificate no longer covers {}, so clients and nodes that connect there will refuse it \
+         (list all hosts in --host to keep them)",
+        dropped.join(",")
+    ))
 }
 
-/// The host names and IP addresses in a certificate file; `None`: it has none, or cannot be read.
-fn hosts_of(path: &Path) -> Option<Vec<String>> {
-    let certificate = x509_cert::Certificate::from_der(&CertificateDer::from_pem_file(path).ok()?).ok()?;
+/// The host names and IP addresses in a certificate; `None`: it has none, or cannot be read.
+fn hosts_of(pem: &[u8]) -> Option<Vec<String>> {
+    let certificate = x509_cert::Certificate::from_der(&CertificateDer::from_pem_slice(pem).ok()?).ok()?;
     let (_, SubjectAltName(names)) = certificate.tbs_certificate().get_extension().ok()??;
     let host = |name: &GeneralName| match name {
         GeneralName::DnsName(name) => Some(name.as_str().to_ascii_lowercase()),
@@ -172,142 +182,51 @@ fn hosts_of(path: &Path) -> Option<Vec<String>> {
     Some(names.iter().filter_map(host).collect())
 }
 
-fn revoke(options: &Options, name: &str, directory: &Path) -> Result<Outcome, Trouble> {
-    check_holder(name)?;
-    let certificate = Files::of(directory, name).certificate;
-    let list = directory.join(LIST);
-    let text = read(&certificate)?;
-    let authority = authority(directory)?;
-    replace(
-        &list,
-        &authority.revoke(&read(&list)?, &text)?,
-        Readers::Everybody,
-    )?;
+fn revoke(options: &Options, target: &Path, directory: &Directory) -> Result<Outcome, Trouble> {
+    let mut issuer = directory.open()?;
+    let (certificate, serials) = select(&mut issuer, target, directory)?;
+    issuer.revoke(&serials)?;
+    let list = directory.list();
     output::write_change(&match options.output {
         Format::Text | Format::Table => format!("--tls-crl {}\n", list.display()).into_bytes(),
         Format::Json => output::document(&json!({
             "revoked": certificate.display().to_string(),
+            "serials": Vec::from_iter(serials.iter().map(|serial| hex(serial))),
             "list": list.display().to_string(),
         })),
     })?;
     Ok(Outcome::Done)
 }
 
-/// Base name of the authority's own files.
-const AUTHORITY: &str = "ca";
-
-/// File name of the authority's list of revoked certificates.
-const LIST: &str = "ca.crl";
-
-fn check_holder(name: &str) -> Result<(), Trouble> {
-    match name != AUTHORITY && is_file_name(name) {
-        true => Ok(()),
-        false => Err(Trouble::HolderName {
-            name: name.to_owned(),
-        }),
+/// Returns the file and the serial numbers that the argument of `revoke` stands for. A name takes precedence over a file.
+fn select(
+    issuer: &mut Issuer<'_>,
+    target: &Path,
+    directory: &Directory,
+) -> Result<(PathBuf, Vec<Serial>), Trouble> {
+    if let Some(name) = target.to_str().filter(|name| is_holder(name)) {
+        let file = Pair::of(&directory.path, name).certificate;
+        if exists(&file) && issuer.adopt(name)? {
+            eprintln!(
+                "kvctl: warning: {} has no record of {}, so any certificate that it has replaced is unknown too, and \
+                 stays valid. Revoke such a certificate by its file",
+                directory.index().display(),
+                file.display()
+            );
+        }
+        if let Some(serials) = issuer.issued(name) {
+            return Ok((file, serials.iter().cloned().collect()));
+        }
     }
+    if !exists(target) {
+        let (argument, directory) = (target.to_owned(), directory.path.clone());
+        return Err(CertificateError::Unknown { argument, directory }.into());
+    }
+    Ok((target.to_owned(), issuer.serials_in(target)?))
 }
 
-fn is_file_name(name: &str) -> bool {
+/// Returns whether a name can be the base name of a holder's files.
+fn is_holder(name: &str) -> bool {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | '@');
-    name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_plain)
-}
-
-/// Opens the authority whose files are in this directory, or creates a new one.
-fn authority(directory: &Path) -> Result<Authority, Trouble> {
-    let files = Files::of(directory, AUTHORITY);
-    let list = directory.join(LIST);
-    // A list without its authority's certificate is obsolete: the new authority did not sign it.
-    let has_list = files.certificate.exists() && list.exists();
-    let authority = match (files.certificate.exists(), files.key.exists()) {
-        (true, true) => {
-            let authority = Authority::open(&files.read()?)?;
-            if !has_list {
-                eprintln!(
-                    "kvctl: warning: {} was missing, so a new list begins, without any earlier revocation. If you have \
-                     revoked certificates before, copy the list back from a node, and then repeat any new revocation",
-                    list.display()
-                );
-            }
-            authority
-        }
-        (true, false) => {
-            return Err(Trouble::NoAuthorityKey {
-                key: files.key,
-                certificate: files.certificate,
-            });
-        }
-        (false, _) => {
-            let (authority, minted) = Authority::create()?;
-            files.write(&minted)?;
-            authority
-        }
-    };
-    if !has_list {
-        replace(&list, &authority.revoke_none()?, Readers::Everybody)?;
-    }
-    Ok(authority)
-}
-
-/// Paths of a certificate and of its private key.
-struct Files {
-    certificate: PathBuf,
-    key: PathBuf,
-}
-
-impl Files {
-    fn of(directory: &Path, name: &str) -> Files {
-        Files {
-            certificate: directory.join(format!("{name}.pem")),
-            key: directory.join(format!("{name}.key")),
-        }
-    }
-
-    fn read(&self) -> Result<Minted, Trouble> {
-        Ok(Minted {
-            certificate: read(&self.certificate)?,
-            key: read(&self.key)?,
-        })
-    }
-
-    /// Writes the key first: a new key beside the old certificate is not mistaken for a renewed certificate.
-    fn write(&self, minted: &Minted) -> Result<(), Trouble> {
-        replace(&self.key, &minted.key, Readers::Owner)?;
-        replace(&self.certificate, &minted.certificate, Readers::Everybody)
-    }
-}
-
-fn read(path: &Path) -> Result<String, Trouble> {
-    std::fs::read_to_string(path).map_err(|source| Trouble::ReadLines {
-        path: path.to_owned(),
-        source,
-    })
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Readers {
-    Owner,
-    Everybody,
-}
-
-/// Replaces a file atomically: a concurrent reader sees the old content or the new.
-fn replace(path: &Path, text: &str, readers: Readers) -> Result<(), Trouble> {
-    let write = || -> io::Result<()> {
-        let directory = path.parent().unwrap_or(Path::new("."));
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
-        file.write_all(text.as_bytes())?;
-        #[cfg(unix)]
-        if readers == Readers::Everybody {
-            use std::os::unix::fs::PermissionsExt;
-            let permissions = std::fs::Permissions::from_mode(0o644);
-            file.as_file().set_permissions(permissions)?;
-        }
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        Ok(())
-    };
-    write().map_err(|source| Trouble::WriteFile {
-        path: path.to_owned(),
-        source,
-    })
+    name != AUTHORITY && name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(is_plain)
 }
