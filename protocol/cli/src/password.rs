@@ -8,11 +8,12 @@ const INVISIBLE: [char; 5] = ['\u{feff}', '\u{200b}', '\u{200c}', '\u{200d}', '\
 pub fn password_doubt(password: &str) -> Option<&'static str> {
     let is_quoted = |quote| password.len() > 2 && password.starts_with(quote) && password.ends_with(quote);
     let has_comment = |mark| password.starts_with(mark) || password.contains(&format!(" {mark}"));
+    let is_remark = password.starts_with('#') && password.trim_end().contains(' ');
     if password.contains(['\n', '\r']) {
         Some("contains a line break")
     } else if password.contains(INVISIBLE) {
         Some("contains a byte-order mark or another invisible character")
-    } else if password.contains(" #") || ["# ", "// ", "; "].into_iter().any(has_comment) {
+    } else if is_remark || password.contains(" #") || ["# ", "// ", "; "].into_iter().any(has_comment) {
         Some("seems to contain a comment")
     } else if password.trim() != password {
         Some("begins or ends with white space")
@@ -38,6 +39,7 @@ mod tests {
             ("# root\nsecret", "line break"),
             ("\u{feff}secret", "byte-order mark"),
             ("# password of root", "comment"),
+            ("#password of root", "comment"),
             ("// root", "comment"),
             ("secret #root", "comment"),
             ("secret\t# root", "control character"),

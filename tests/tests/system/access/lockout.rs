@@ -22,6 +22,14 @@ fn warnings(kvctl: &Kvctl, line: &str) -> String {
     printed.stderr
 }
 
+/// Runs a command that is refused, and returns its message.
+#[track_caller]
+fn refusal(kvctl: &Kvctl, line: &str) -> String {
+    let printed = run(kvctl, line);
+    assert_eq!(printed.code, Some(2), "{line}: {printed:?}");
+    printed.stderr
+}
+
 /// Prepares a program that finds `kvctl` and `server` by their names.
 fn with_programs(program: &str, directory: &Path) -> Command {
     let programs = Binaries::get().kvctl.parent().expect("a directory").display();
@@ -58,7 +66,7 @@ fn on_terminal(cluster: &Cluster, line: &str, typed: &str) -> (Option<i32>, Stri
 }
 
 #[test]
-fn enabling_without_a_login_asks_on_a_terminal_and_warns_elsewhere() {
+fn enabling_without_a_login_asks_on_a_terminal_and_is_refused_elsewhere() {
     let cluster = Cluster::start(1);
     let kvctl = cluster.kvctl();
     let refused = run(&kvctl, "auth enable");
@@ -69,8 +77,9 @@ fn enabling_without_a_login_asks_on_a_terminal_and_warns_elsewhere() {
     ok(run(&kvctl, "user add root --no-password --role root"));
     let (code, screen) = on_terminal(&cluster, "auth enable", "n\n");
     assert!(code == Some(2) && screen.contains(LOCKOUT), "{screen}");
+    assert!(refusal(&kvctl, "auth enable").contains(LOCKOUT));
     assert!(ok(run(&kvctl, "auth status")).contains("disabled"));
-    assert!(warnings(&kvctl, "auth enable").contains(LOCKOUT));
+    assert_eq!(warnings(&kvctl, "auth enable --force"), "");
     assert!(ok(run(&kvctl, "auth status")).contains("enabled"));
 }
 
@@ -94,6 +103,7 @@ fn the_removal_of_the_last_login_of_the_administrators_is_noticed() {
     let asks = |login: &str, line: &str| {
         let (code, screen) = on_terminal(&cluster, &format!("{login} {line}"), "n\n");
         assert!(code == Some(2) && screen.contains(LOCKOUT), "{line}: {screen}");
+        assert!(refusal(&kvctl, &format!("{login} {line}")).contains(LOCKOUT));
     };
     asks("--user ops:secret", "user delete ops");
     asks("--user ops:secret", "user revoke ops root");
@@ -139,7 +149,20 @@ fn a_grant_prints_its_keys_and_doubts_patterns_folders_and_lists() {
         document,
         json!({"auth_revision": 4, "role": "r", "permission": permission})
     );
+    let file = cluster.directory().join("access");
+    std::fs::write(&file, "shop read shop/,shared/\nshop write pay\n").expect("room");
+    let import = format!("auth import {}", file.display());
+    assert!(warnings(&kvctl, &format!("{import} --dry-run")).contains("line 1 has a comma"));
     for (line, doubt, flag) in [
+        (import.as_str(), "line 1 has a comma", "--force"),
+        (import.as_str(), "the prefix pay, which also", "--force"),
+        (
+            "role grant r read --prefix pay",
+            "the prefix pay, which also",
+            "--force",
+        ),
+        ("auth public a/ v1", "the prefix v1, which also", "--force"),
+        ("auth public a/ ", "read all keys", "--all"),
         (
             "role grant r read app/*",
             "only the key app/*: * is no wildcard",
@@ -151,13 +174,20 @@ fn a_grant_prints_its_keys_and_doubts_patterns_folders_and_lists() {
         ("role grant r read --prefix=", "permits all keys", "--all"),
     ] {
         let before = ok(run(&kvctl, "auth status"));
-        let (code, screen) = on_terminal(&cluster, line, "n\n");
+        // The space at the end of a line stands for an empty argument.
+        let typed = line
+            .strip_suffix(' ')
+            .map_or(line.to_owned(), |start| format!("{start} ''"));
+        let (code, screen) = on_terminal(&cluster, &typed, "n\n");
         assert!(code == Some(2) && screen.contains(doubt), "{line}: {screen}");
+        let message = refusal(&kvctl, line);
+        assert!(message.contains(doubt) && message.contains(flag), "{message}");
         assert_eq!(ok(run(&kvctl, "auth status")), before);
-        let warning = warnings(&kvctl, line);
-        assert!(warning.contains(doubt) && warning.contains(flag), "{warning}");
-        assert_eq!(warnings(&kvctl, &format!("{line} {flag}")), "");
+        assert!(!warnings(&kvctl, &format!("{line} {flag}")).contains(doubt));
     }
+    assert_eq!(warnings(&kvctl, "role grant r read --from a --to b"), "");
+    ok(run(&kvctl, "auth public a/ --all"));
+    assert!(ok(run(&kvctl, "auth status")).ends_with("prefix a/\n"));
 }
 
 /// Starts a node on every interface, with TLS and without required certificates. Prints its warnings before and after

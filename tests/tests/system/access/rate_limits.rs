@@ -253,7 +253,9 @@ fn only_administrators_set_limits_and_a_user_has_only_the_own_one() {
     ok(kvctl.run_with_input(&add, b"secret\n"));
     let mistyped = run(&kvctl, "limit set --for-user alice --rate 0");
     assert!(mistyped.stderr.contains("no user is named alice"), "{mistyped:?}");
-    for line in ["user add alice --no-password", "auth public k"] {
+    assert_eq!(ok(run(&kvctl, "limit list")), "");
+    ok(run(&kvctl, "limit set --for-user alice --rate 0 --force"));
+    for line in ["user add alice --no-password", "auth public k --force"] {
         ok(run(&kvctl, line));
     }
     let alice = format!("--token {}", ok(run(&kvctl, "token issue alice --name a")).trim());

@@ -1,4 +1,4 @@
-//! Passwords as people save them. Each one keeps working, and each addition gets a warning.
+//! Passwords as people save them. A new one with an addition is refused, and an existing one keeps working.
 
 use std::process::Command;
 
@@ -26,14 +26,31 @@ fn no_addition_becomes_a_part_of_a_password_in_silence() {
         let words = Vec::from_iter(words.chain(["--timeout=60s"]));
         cluster.kvctl().run_with_input(&words, input.as_bytes())
     };
-    for (line, input, warning) in [
+    let mut users = String::new();
+    for (line, input, doubt) in [
         (
             "user add a --new-password-file FILE",
             "# of a\ns3cret\n",
             "a comment",
         ),
+        ("user passwd a", "#s3cret of a\n", "a comment"),
         ("user add b", "Password\ns3cret\n", "several lines"),
         ("auth setup --new-password-file FILE", "s3cret \n", "white space"),
+    ] {
+        let refused = run(line, input);
+        assert!(
+            refused.code == Some(2) && refused.stderr.contains(doubt),
+            "{refused:?}"
+        );
+        assert!(!refused.stderr.contains("s3cret"), "{refused:?}");
+        assert_eq!(ok(run("user list", "")), users);
+        ok(run(&format!("{line} --force"), input));
+        users = ok(run("user list", ""));
+    }
+    let setup = "auth setup --new-password-file FILE";
+    ok(run(setup, "s3cret \n"));
+    assert!(run(setup, "# of root\n").stderr.contains("a comment"));
+    for (line, input, warning) in [
         (
             "whoami --user root --password-file FILE",
             "s3cret \r\n",

@@ -15,6 +15,7 @@ use raftkv_client::command_line::without_mark;
 use raftkv_client::{Client, ClientBuilder};
 use raftkv_protocol::{MAX_PASSWORD_BYTES, Secret};
 
+use crate::input::confirm;
 use crate::outcome::Trouble;
 use crate::output::escape::escaped;
 
@@ -125,29 +126,57 @@ pub(crate) struct NewPassword {
     /// The user has no password, and logs in by certificate or token
     #[arg(long)]
     no_password: bool,
+    /// Confirm a password that seems to contain a comment, quotes or stray white space, or that is followed by more lines
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+/// A new password that has not passed the guard yet.
+pub(crate) struct Unconfirmed {
+    pub(crate) password: String,
+    /// The probable mistake, unless `--force` has confirmed it.
+    pub(crate) doubt: Option<String>,
+}
+
+impl Unconfirmed {
+    pub(crate) fn confirm(self) -> Result<String, Trouble> {
+        if let Some(doubt) = &self.doubt {
+            confirm::doubtful_argument(
+                doubt,
+                "give only the password, because it is used exactly as it is",
+            )?;
+        }
+        Ok(self.password)
+    }
 }
 
 impl NewPassword {
     /// Obtains the password; `None` with `--no-password`.
     pub(crate) fn read(&self, user: &str) -> Result<Option<String>, Trouble> {
-        let password = match &self.new_password_file {
+        self.read_unconfirmed(user)?.map(Unconfirmed::confirm).transpose()
+    }
+
+    /// Like [`NewPassword::read`], for a password that the user may have already.
+    pub(crate) fn read_unconfirmed(&self, user: &str) -> Result<Option<Unconfirmed>, Trouble> {
+        let line = match &self.new_password_file {
             _ if self.no_password => return Ok(None),
-            Some(path) => read_password(path, Purpose::New)?,
-            None if io::stdin().is_terminal() => {
-                let password = ask(&format!("New password of {}", escaped(user.as_bytes())))?;
-                if ask("The same again")? != password {
-                    return Err(Trouble::Usage("the two passwords differ; nothing was changed"));
-                }
-                warn_about(&password, "that was typed");
-                password
-            }
-            None => read_password(Path::new("-"), Purpose::New)?,
+            Some(path) => Line::read(path)?,
+            None if io::stdin().is_terminal() => Line::ask_twice(user)?,
+            None => Line::read(Path::new("-"))?,
         };
-        match password.len() {
+        match line.text.len() {
             0 => Err(Trouble::Usage(
                 "the new password is empty: enter one, or use --no-password for a user without a password",
             )),
-            1..=MAX_PASSWORD_BYTES => Ok(Some(password)),
+            1..=MAX_PASSWORD_BYTES => {
+                let doubt =
+                    password_doubt(&line.text).or(line.has_more.then_some("is the first of several lines"));
+                let doubt = doubt.filter(|_| !self.force);
+                Ok(Some(Unconfirmed {
+                    doubt: doubt.map(|doubt| format!("the new password from {} {doubt}", line.source)),
+                    password: line.text,
+                }))
+            }
             _ => Err(Trouble::Usage(
                 "the new password is too long: the maximum is 72 bytes",
             )),
@@ -171,50 +200,73 @@ fn ask(question: &str) -> Result<String, Trouble> {
     })
 }
 
-/// Warns about text that is probably not meant as a part of the password. It stays a part, because existing users
-/// can have such passwords.
+/// Warns about text that is probably not meant as a part of the password of a login. It stays a part, because existing
+/// users can have such passwords.
 pub(crate) fn warn_about(password: &str, place: &str) {
     if let Some(doubt) = password_doubt(password) {
         eprintln!("kvctl: warning: the password {place} {doubt}, and is used exactly as it is");
     }
 }
 
-/// Use of a password.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
-    Login,
-    New,
-}
-
 /// Reads a password that exists already.
 fn first_line(path: &Path) -> Result<String, Trouble> {
-    read_password(path, Purpose::Login)
-}
-
-/// Reads a line of a file, or of standard input for `-`. The rest of standard input stays available.
-fn read_password(path: &Path, purpose: Purpose) -> Result<String, Trouble> {
-    let is_input = path == Path::new("-");
-    let (name, line) = match is_input {
-        true => (Path::new("standard input"), line_of(io::stdin().lock())),
-        false => (path, File::open(path).map(BufReader::new).and_then(line_of)),
-    };
-    let (password, has_more) = line.map_err(|source| Trouble::ReadLines {
-        path: name.to_owned(),
+    let Line {
+        text,
+        has_more,
         source,
-    })?;
-    let name = escaped(name.as_os_str().as_encoded_bytes());
-    warn_about(&password, &format!("in {name}"));
-    if password.is_empty() && purpose == Purpose::Login {
-        eprintln!("kvctl: warning: the first line of {name} is empty, so the password is empty");
+    } = Line::read(path)?;
+    warn_about(&text, &format!("in {source}"));
+    if text.is_empty() {
+        eprintln!("kvctl: warning: the first line of {source} is empty, so the password is empty");
     }
     // After the password of a login, standard input can have the input of the command.
-    let is_shared = is_input && purpose == Purpose::Login && !password.starts_with('#');
+    let is_shared = path == Path::new("-") && !text.starts_with('#');
     if has_more && !is_shared {
         eprintln!(
-            "kvctl: warning: {name} has several lines; the first one is the password, even if it is a comment"
+            "kvctl: warning: {source} has several lines; the first one is the password, even if it is a comment"
         );
     }
-    Ok(password)
+    Ok(text)
+}
+
+/// A line with a password.
+struct Line {
+    text: String,
+    has_more: bool,
+    /// The name of its origin, for messages.
+    source: String,
+}
+
+impl Line {
+    /// Reads a line of a file, or of standard input for `-`. The rest of standard input stays available.
+    fn read(path: &Path) -> Result<Line, Trouble> {
+        let (name, line) = match path == Path::new("-") {
+            true => (Path::new("standard input"), line_of(io::stdin().lock())),
+            false => (path, File::open(path).map(BufReader::new).and_then(line_of)),
+        };
+        let (text, has_more) = line.map_err(|source| Trouble::ReadLines {
+            path: name.to_owned(),
+            source,
+        })?;
+        let source = escaped(name.as_os_str().as_encoded_bytes()).to_string();
+        Ok(Line {
+            text,
+            has_more,
+            source,
+        })
+    }
+
+    fn ask_twice(user: &str) -> Result<Line, Trouble> {
+        let text = ask(&format!("New password of {}", escaped(user.as_bytes())))?;
+        if ask("The same again")? != text {
+            return Err(Trouble::Usage("the two passwords differ; nothing was changed"));
+        }
+        Ok(Line {
+            text,
+            has_more: false,
+            source: "the terminal".to_owned(),
+        })
+    }
 }
 
 /// Returns the next line, and whether more text has arrived with it. A wait for more could last for ever on a pipe.

@@ -54,10 +54,10 @@ enum Action {
         /// No keys
         #[arg(long, conflicts_with_all = ["prefixes", "all"])]
         none: bool,
-        /// All keys
+        /// All keys, if no prefix is given. Also confirms an empty prefix
         #[arg(long)]
         all: bool,
-        /// Do not ask or warn about a prefix with * or a comma
+        /// Confirm a prefix that ends in a letter or digit, or has * or a comma
         #[arg(long)]
         force: bool,
     },
@@ -79,17 +79,21 @@ impl AuthArguments {
             }
             Action::Setup(setup) => setup.run(options).await?,
             Action::Disable => auth.disable().await?,
-            Action::Public { all: true, .. } => auth.set_public(&[KeySpan::all()]).await?,
-            Action::Public { prefixes, force, .. } => {
-                if prefixes.iter().any(|prefix| prefix.is_empty()) {
+            Action::Public {
+                prefixes, all: true, ..
+            } if prefixes.is_empty() => auth.set_public(&[KeySpan::all()]).await?,
+            Action::Public {
+                prefixes, all, force, ..
+            } => {
+                let prefixes = prefixes.iter().map(|prefix| prefix.as_encoded_bytes());
+                if !all && prefixes.clone().any(<[u8]>::is_empty) {
                     confirm::wide_write("this lets every client read all keys")?;
                 }
-                let span = |prefix: &OsString| KeySpan::prefix(prefix.as_encoded_bytes());
-                let spans: Vec<_> = prefixes.iter().map(span).collect();
                 if !force {
-                    spans.iter().try_for_each(mistyped::check)?;
+                    prefixes.clone().try_for_each(mistyped::check_prefix)?;
                 }
-                auth.set_public(&spans).await?
+                auth.set_public(&Vec::from_iter(prefixes.map(KeySpan::prefix)))
+                    .await?
             }
         };
         changed(options.output, revision)

@@ -53,10 +53,10 @@ struct Set {
     /// Remove the limit after this time, such as 30s or 1h
     #[arg(long = "for", value_name = "TIME", value_parser = parse_duration)]
     duration: Option<Duration>,
-    /// Do not ask or warn about an empty prefix
+    /// Confirm an empty prefix
     #[arg(long)]
     all: bool,
-    /// Do not ask or warn about a prefix that looks like a pattern or a list
+    /// Confirm a prefix that looks like a pattern or a list, or a name that no user has
     #[arg(long)]
     force: bool,
 }
@@ -123,21 +123,21 @@ impl Set {
         {
             mistyped::check_effect("limits", &KeySpan::prefix(prefix))?;
         }
+        if let Some(user) = &self.scope.user
+            && !self.force
+            && is_unknown(auth, user).await
+        {
+            confirm::doubtful_change(&format!(
+                "no user is named {}, so this limits only certificates with that name",
+                name(user)
+            ))?;
+        }
         let text = format!(
             "{}: {} at each node",
             limits::subject(&limit.scope),
             limit.rates()
         );
-        let revision = auth.set_limit(limit).await?;
-        if let Some(user) = &self.scope.user
-            && is_unknown(auth, user).await
-        {
-            eprintln!(
-                "kvctl: warning: no user is named {}; the limit holds for certificates with this name",
-                name(user)
-            );
-        }
-        Ok((text, revision))
+        Ok((text, auth.set_limit(limit).await?))
     }
 }
 

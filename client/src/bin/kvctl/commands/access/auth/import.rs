@@ -1,6 +1,6 @@
 //! `kvctl auth import`
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::PathBuf;
@@ -14,7 +14,8 @@ use raftkv_protocol::ROOT;
 use raftkv_tls::access_file::{AccessList, Rights, doubtful_lines};
 use serde_json::{Value, json};
 
-use super::{format, role};
+use super::{format, mistyped, role};
+use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::table::columns;
 use crate::output::{self, Format};
@@ -39,6 +40,9 @@ pub(super) struct ImportAccess {
     /// Only print what would be imported
     #[arg(long)]
     dry_run: bool,
+    /// Confirm lines that are probably mistakes, and prefixes that end in a letter or digit
+    #[arg(long)]
+    force: bool,
 }
 
 impl ImportAccess {
@@ -48,11 +52,16 @@ impl ImportAccess {
             source,
         };
         let bytes = self.read().map_err(unusable)?;
-        let (import, warnings) =
+        let (import, mut warnings) =
             translate(&bytes, SystemTime::now()).map_err(|reason| unusable(io::Error::other(reason)))?;
+        let doubts = doubts(&bytes, &import);
         if self.dry_run {
             output::write(&report(format, &import, None))?;
+            warnings.extend(doubts);
         } else {
+            if !self.force && !doubts.is_empty() {
+                confirm::doubtful_change(&doubts.join("; "))?;
+            }
             let revision = auth.import(import.clone()).await?;
             output::write_change(&report(format, &import, Some(revision)))?;
         }
@@ -76,13 +85,24 @@ impl ImportAccess {
     }
 }
 
+/// Describes the probable mistakes in a file, whose content is `import`.
+fn doubts(bytes: &[u8], import: &AuthImport) -> Vec<String> {
+    let lines = doubtful_lines(&String::from_utf8_lossy(bytes)).into_iter();
+    let lines = lines.map(|(line, doubt)| format!("line {line} {doubt}"));
+    let granted = import.roles.iter().flat_map(|role| &role.permissions);
+    let permissions = granted.chain(import.public.iter().flatten());
+    let open: BTreeSet<_> = permissions
+        .filter_map(|permission| mistyped::open_end(&permission.span().from))
+        .collect();
+    lines
+        .chain(open.iter().map(|doubt| format!("the file permits {doubt}")))
+        .collect()
+}
+
 /// Returns the users for the content of a file, and descriptions of what they cannot express.
 fn translate(bytes: &[u8], now: SystemTime) -> Result<(AuthImport, Vec<String>), String> {
     let list = AccessList::parse(bytes).map_err(|(line, reason)| format!("line {line}: {reason}"))?;
-    let doubts = doubtful_lines(&String::from_utf8_lossy(bytes)).into_iter();
-    let mut warnings: Vec<_> = doubts
-        .map(|(line, doubt)| format!("line {line} counts literally; it {doubt}"))
-        .collect();
+    let mut warnings = Vec::new();
     let (mut import, mut clients) = (AuthImport::default(), list.clients);
     let seconds = |time: SystemTime| {
         time.duration_since(SystemTime::UNIX_EPOCH)

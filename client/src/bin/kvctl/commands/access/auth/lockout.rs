@@ -26,21 +26,28 @@ pub(crate) enum Change<'a> {
 /// The flag of the commands that make a [`Change`].
 #[derive(Args, Debug)]
 pub(crate) struct Lockout {
-    /// Do not ask or warn if no administrator can log in afterwards
+    /// Confirm the change even if no administrator can log in afterwards
     #[arg(long)]
     force: bool,
 }
 
 impl Lockout {
-    /// Asks or warns if the change takes the last lasting way in which an administrator can log in.
+    /// Guards the change, unless the flag has confirmed it.
     pub(crate) async fn check(&self, auth: &Auth, change: Change<'_>) -> Result<(), Trouble> {
-        if self.force {
-            return Ok(());
+        match self.force {
+            true => Ok(()),
+            false => change.confirm(auth).await,
         }
+    }
+}
+
+impl Change<'_> {
+    /// Asks or refuses if the change takes the last lasting way in which an administrator can log in.
+    pub(super) async fn confirm(self, auth: &Auth) -> Result<(), Trouble> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         match Logins::read(auth).await {
             Ok(logins) => logins
-                .doubt(change, now)
+                .doubt(self, now)
                 .map_or(Ok(()), |doubt| confirm::doubtful_change(&doubt)),
             // The change itself is refused too, with a message that fits it.
             Err(AuthFailure::Request(Error::Rejected(_))) => Ok(()),

@@ -6,9 +6,31 @@ use super::format;
 use crate::input::confirm;
 use crate::outcome::Trouble;
 
-/// Asks or warns if a permission for these keys looks like a pattern, a folder or a list.
+/// Guards a permission for keys that look like a pattern, a folder or a list.
 pub(super) fn check(span: &KeySpan) -> Result<(), Trouble> {
     check_effect("permits", span)
+}
+
+/// Like [`check`] for a prefix, which may also lack its separator.
+pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Trouble> {
+    let span = KeySpan::prefix(prefix);
+    match open_end(prefix) {
+        Some(doubt) if self::doubt(&span).is_none() => {
+            confirm::doubtful_change(&format!("this permits {doubt}"))
+        }
+        _ => check(&span),
+    }
+}
+
+/// Describes a prefix that ends within a word: `pay` covers `payroll/` as well as `pay/`.
+pub(super) fn open_end(prefix: &[u8]) -> Option<String> {
+    let is_open = String::from_utf8_lossy(prefix).ends_with(char::is_alphanumeric);
+    is_open.then(|| {
+        format!(
+            "the {}, which also covers all longer names, because it does not end in a separator such as /",
+            format::keys(&KeySpan::prefix(prefix))
+        )
+    })
 }
 
 /// Like [`check`] for a change with another effect, which is a verb.
@@ -38,6 +60,16 @@ fn doubt(span: &KeySpan) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_prefix_that_ends_in_a_letter_or_digit_is_doubtful() {
+        for prefix in ["pay", "team/1", "größ", "команда"] {
+            assert!(open_end(prefix.as_bytes()).is_some(), "{prefix}");
+        }
+        for prefix in [&b""[..], b"pay/", b"pay:", b"pay-", b"pay.", b"pay_", b"pay\xff"] {
+            assert_eq!(open_end(prefix), None);
+        }
+    }
 
     #[test]
     fn patterns_folders_and_lists_are_doubtful() {

@@ -3,11 +3,14 @@
 use clap::Args;
 use raftkv_client::{Auth, RuleSource};
 
-use super::{Change, Lockout};
+use super::Change;
 use crate::connection::Options;
 use crate::connection::password::NewPassword;
 use crate::connection::password::current::CurrentPassword;
 use crate::outcome::Trouble;
+
+const FORCE: &str = "Confirm a password that seems to contain a comment, quotes or stray white space, or that is followed \
+                     by more lines. With --no-password: confirm that no administrator can log in afterwards";
 
 /// Change your own password, or set that of a user
 ///
@@ -16,6 +19,7 @@ use crate::outcome::Trouble;
 ///
 /// Example: kvctl --user alice user passwd
 #[derive(Args, Debug)]
+#[command(mut_arg("force", |flag| flag.help(FORCE)))]
 pub(crate) struct Passwd {
     /// Name of the user. Default: the one that is logged in
     #[arg(required_if_eq("no_password", "true"))]
@@ -24,8 +28,6 @@ pub(crate) struct Passwd {
     current: CurrentPassword,
     #[command(flatten)]
     password: NewPassword,
-    #[command(flatten)]
-    lockout: Lockout,
 }
 
 impl Passwd {
@@ -58,8 +60,8 @@ impl Passwd {
 
     async fn set(&self, auth: &Auth, name: &str) -> Result<u64, Trouble> {
         let password = self.password.read(name)?;
-        if password.is_none() {
-            self.lockout.check(auth, Change::RemovePassword(name)).await?;
+        if password.is_none() && !self.password.force {
+            Change::RemovePassword(name).confirm(auth).await?;
         }
         Ok(auth.set_password(name, password.as_deref()).await?)
     }

@@ -55,7 +55,8 @@ enum Action {
         access: PermissionKind,
         #[command(flatten)]
         keys: Keys,
-        /// Do not ask or warn about a probable typing error: a key that ends in /, or a key or prefix with * or a comma
+        /// Confirm a probable typing error: a prefix that ends in a letter or digit, a key that ends in /, or either with *
+        /// or a comma
         #[arg(long)]
         force: bool,
     },
@@ -81,7 +82,7 @@ struct Keys {
     key: Option<OsString>,
     #[command(flatten)]
     range: SpanArguments,
-    /// All keys. With a range that begins at the first key: do not ask or warn
+    /// All keys. Also confirms a range that begins at the first key
     #[arg(long)]
     all: bool,
 }
@@ -114,8 +115,10 @@ impl RoleArguments {
                 if span.from.is_empty() && !keys.all {
                     confirm::wide_write(&format!("this permits {}", keys_up_to(&span)))?;
                 }
-                if !force {
-                    mistyped::check(&span)?;
+                match &keys.range.prefix {
+                    _ if *force => {}
+                    Some(_) => mistyped::check_prefix(&span.from)?,
+                    None => mistyped::check(&span)?,
                 }
                 let revision = auth.grant_permission(name, *access, &span).await?;
                 return print_granted(options.output, revision, name, &Permission::new(*access, &span));

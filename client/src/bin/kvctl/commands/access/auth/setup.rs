@@ -37,13 +37,18 @@ impl Setup {
             }
             Some(name) => (name, BACKUP_ROLE),
         };
-        let Some(password) = self.password.read(name)? else {
+        let Some(new) = self.password.read_unconfirmed(name)? else {
             return Err(Trouble::Usage(
                 "auth setup needs a password; without one, use kvctl user add and kvctl auth enable",
             ));
         };
         let auth = options.client()?.auth();
         let status = auth.status().await?;
+        // A script that repeats this command keeps working with the password that the user has, however that looks.
+        let is_excused = new.doubt.is_some()
+            && status.rules == RuleSource::Users
+            && logs_in(options, name, &new.password).await?;
+        let password = if is_excused { new.password } else { new.confirm()? };
         if status.rules == RuleSource::Users && name == ROOT {
             return match logs_in(options, name, &password).await? {
                 true => Ok(status.revision),
