@@ -340,17 +340,12 @@ fn matches_file(path: &Path, password: &[u8]) -> io::Result<bool> {
         .strip_prefix(BYTE_ORDER_MARK)
         .unwrap_or(&content)
         .trim_ascii();
-    // A client can send the mark too.
-    let is_right = matches(text) || matches(content.trim_ascii());
     match password_doubt(&String::from_utf8_lossy(text)) {
-        Some(doubt) if is_right => {
-            tracing::warn!(file = %path.display(), "the temporary password of root {doubt}");
-            Ok(true)
-        }
         Some(doubt) => Err(io::Error::other(format!(
             "the whole file is the password, and it {doubt}: write only the password into it, as UTF-8"
         ))),
-        None => Ok(is_right),
+        // A client can send the mark too.
+        None => Ok(matches(text) || matches(content.trim_ascii())),
     }
 }
 
@@ -543,6 +538,10 @@ mod tests {
                 .await,
             Ok(false)
         );
+        let comment = "# the password of root";
+        std::fs::write(&path, comment).unwrap();
+        assert_eq!(passwords.check(attempt(comment, &hash)).await, Ok(false));
+        std::fs::write(&path, secret).unwrap();
         let old = std::time::SystemTime::now() - 2 * RESCUE_TIME;
         File::options()
             .write(true)

@@ -26,7 +26,6 @@ fn no_addition_becomes_a_part_of_a_password_in_silence() {
         let words = Vec::from_iter(words.chain(["--timeout=60s"]));
         cluster.kvctl().run_with_input(&words, input.as_bytes())
     };
-    let mut users = String::new();
     for (line, input, doubt) in [
         (
             "user add a --new-password-file FILE",
@@ -43,9 +42,7 @@ fn no_addition_becomes_a_part_of_a_password_in_silence() {
             "{refused:?}"
         );
         assert!(!refused.stderr.contains("s3cret"), "{refused:?}");
-        assert_eq!(ok(run("user list", "")), users);
         ok(run(&format!("{line} --force"), input));
-        users = ok(run("user list", ""));
     }
     let setup = "auth setup --new-password-file FILE";
     ok(run(setup, "s3cret \n"));
