@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{ErrorCode, Failure, Revision};
 use raftkv_tls::TlsError;
 use thiserror::Error;
@@ -16,7 +17,8 @@ use crate::url::Url;
 pub enum Applied {
     /// The write was not applied, and never will be.
     No,
-    /// The write may have been applied, or may still be: read the key, or write again under a condition.
+    /// The write may have been applied, or may still be. If it has an idempotency key, repeat it with the same
+    /// key. Otherwise read the key, or write again under a condition.
     Unknown,
 }
 
@@ -77,10 +79,7 @@ pub enum Error {
         after: Duration,
     },
     /// The write was sent, and may or may not have been applied.
-    #[error(
-        "the outcome of the write is unknown ({reason}): if it wrote a key, read that before writing again; if it \
-         changed the members, list them"
-    )]
+    #[error("the outcome of the write is unknown ({reason}){}", advise_on(.reason))]
     OutcomeUnknown {
         /// Reason why there is no answer.
         reason: UnknownReason,
@@ -174,6 +173,11 @@ impl Error {
         }
     }
 
+    /// The error for a request that this library does not send.
+    pub(crate) fn bad_request(message: impl Into<String>) -> Error {
+        Error::Rejected(Failure::new(ErrorCode::BadRequest, message))
+    }
+
     /// Converts the server's error code to a variant. No other code does this.
     pub(crate) fn from_failure(failure: Failure) -> Error {
         match failure.code {
@@ -197,6 +201,17 @@ impl Error {
             | ErrorCode::FutureRevision
             | ErrorCode::WatchTooSlow
             | ErrorCode::PermissionDenied => Error::Rejected(failure),
+        }
+    }
+}
+
+fn advise_on(reason: &UnknownReason) -> &'static str {
+    match reason {
+        // A repetition would get the same answer, which has its own advice.
+        UnknownReason::Server(failure) if Reason::of(failure) == Some(Reason::ResultNotKept) => "",
+        _ => {
+            ": if it has an idempotency key, repeat it with the same key; otherwise read the keys, or list the \
+             members, before you retry"
         }
     }
 }
@@ -265,6 +280,13 @@ mod tests {
             Error::from_failure(failure).to_string(),
             "the request was not served: why"
         );
+    }
+
+    #[test]
+    fn a_write_with_an_idempotency_key_is_repeated_unless_its_result_is_gone() {
+        let advises_repetition = |failure| Error::from_failure(failure).to_string().contains("the same key");
+        assert!(advises_repetition(Failure::new(ErrorCode::OutcomeUnknown, "why")));
+        assert!(!advises_repetition(Reason::result_not_kept(Revision(7))));
     }
 
     #[test]

@@ -399,13 +399,16 @@ impl Effect {
 
     /// The failure of a request that the node has taken, and has not answered before its end.
     fn lost(self) -> Failure {
-        let (what, check) = match self {
-            Effect::Keys => ("write", "read the key"),
+        let (what, advice) = match self {
+            Effect::Keys => (
+                "write",
+                "if it has an idempotency key, repeat it with the same key; otherwise read the key",
+            ),
             Effect::Members => ("change", "list the members"),
             Effect::Status => ("request", "check the status"),
         };
         let message = format!(
-            "this node stopped before the {what} was confirmed; it may have been applied, {check} to find out"
+            "this node stopped before the {what} was confirmed, so it may have been applied: {advice} to find out"
         );
         Failure::new(ErrorCode::OutcomeUnknown, message)
     }
