@@ -55,7 +55,8 @@ export function undo(heading, request, preview) {
   async function apply() {
     cancel.disabled = true;
     try {
-      await run({ ...request, apply: true }, done, progress);
+      // The user has confirmed the dry run, even if it covers all keys.
+      await run({ ...request, apply: true, ...(request.prefix === '' && { all: true }) }, done, progress);
     } catch (error) {
       if (!done.cursor) throw error;
       const stopped = `Stopped after ${totals(done.entries, ['restoring', 'deleting', 'skipping'])}`;

@@ -48,10 +48,11 @@ pub(super) static LIST: [&Parameter; 13] = [
 ];
 
 /// The parameters of `DELETE /v1/kv`.
-pub(super) static DELETE: [&Parameter; 4] = [
+pub(super) static DELETE: [&Parameter; 5] = [
     &parameter::PREFIX,
     &parameter::FROM,
     &parameter::TO,
+    &parameter::ALL,
     &parameter::PREVIOUS,
 ];
 
@@ -65,17 +66,24 @@ pub(super) async fn list(Extension(api): Shared, uri: Uri, headers: HeaderMap) -
 /// `DELETE /v1/kv`
 pub(super) async fn delete(Extension(api): Shared, uri: Uri, headers: HeaderMap) -> Outcome {
     let query = Query::parse(uri.query(), &DELETE)?;
-    // Some clients and proxies shorten /v1/kv/.?prefix to this path, which was never meant to select all
-    // keys.
-    let is_bare = |part: &str| part == parameter::PREFIX.name;
-    let names_keys = !uri.query().unwrap_or_default().split('&').any(is_bare);
-    let span = span(&query)?.filter(|_| names_keys).ok_or_else(|| {
-        HttpError::bad_request(
-            "missing keys: use ?prefix=P (for all keys: ?prefix= with an empty value), or ?from=A&to=B; \
-             nothing was deleted",
-        )
+    let span = span(&query)?.ok_or_else(|| {
+        HttpError::bad_request("missing keys: use ?prefix=P, or ?from=A&to=B; nothing was deleted")
     })?;
+    let start = query.get(&parameter::PREFIX).or(query.get(&parameter::FROM));
+    check_start(start, Some(query.is_set(&parameter::ALL)?)).map_err(HttpError::bad_request)?;
     delete_span(&api, &query, &span, &headers).await
+}
+
+/// Refuses to change a range whose `prefix` or `from` is empty, unless `all` confirms it. That is what an unset
+/// variable leaves behind.
+pub(super) fn check_start(start: Option<&[u8]>, all: Option<bool>) -> Result<(), &'static str> {
+    match (start, all) {
+        (Some([]), None | Some(false)) => Err(
+            "an empty prefix or from selects all keys, or all up to the end of the range; nothing was changed. \
+             If you mean that, set all to true",
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// The range in a query. `None`: the query has none.

@@ -118,6 +118,12 @@ pub(super) static PREFIX: Parameter = parameter(
 );
 pub(super) static FROM: Parameter = parameter("from", Form::Bytes, "a", "The first key of the range.");
 pub(super) static TO: Parameter = parameter("to", Form::Bytes, "b", "The end of the range, itself excluded.");
+pub(super) static ALL: Parameter = parameter(
+    "all",
+    Form::Flag,
+    "true",
+    "Confirms an empty prefix or from, which is otherwise refused.",
+);
 pub(super) static IS_PREFIX: Parameter = parameter(
     "prefix",
     Form::Flag,

@@ -9,6 +9,7 @@ use utoipa::openapi::schema::Schema;
 
 use super::documents::{self, Kind, Nullable, Octets, Operation, Schemas, Word};
 use super::json::{Node, Parse, Read, Refusal, each};
+use super::list::check_start;
 use super::number::Seconds;
 use super::read::{previous, shape};
 
@@ -175,6 +176,8 @@ impl documents::Increment<'_> {
 
 impl documents::OperationDelete<'_> {
     fn op(&self) -> Read<Op<'_>> {
+        let prefix = self.prefix.as_ref().map(|span| &span.from[..]);
+        check_start(prefix.or(self.from.as_deref()), self.all).map_err(Refusal::new)?;
         Ok(Op::Delete {
             keys: keys(&self.key, &self.prefix, [&self.from, &self.to])?,
             previous: previous(self.previous == Some(true)),

@@ -262,6 +262,7 @@ impl HttpInterface {
             }
             Ask::DeleteRange { span, previous } => {
                 let mut parameters = of_span(span);
+                parameters.push("all".into());
                 if *previous == Previous::Wanted {
                     parameters.push("previous".into());
                 }

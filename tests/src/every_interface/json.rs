@@ -141,6 +141,7 @@ fn operation(asked: &Operation, leases: &Leases) -> Value {
         Operation::Delete { keys, previous } => {
             put_keys(&mut object, keys);
             put_previous(&mut object, *previous);
+            object.insert("all".into(), true.into());
             "delete"
         }
         Operation::Get { keys, shape, limit } => {

@@ -46,6 +46,7 @@ documents! {
         until_revision: Option<u64> = "The last revision to take back. Default: the latest.",
         apply: Option<bool> = "Write the keys. Default: a dry run.",
         force: Option<bool> = "Also overwrite keys that have changed again after until_revision.",
+        all: Option<bool> = "Confirms an empty prefix, which is otherwise refused with apply.",
         cursor: Option<&'n str> = "The cursor of the previous page. All other fields must be the same.",
     }
     answer Undone<'a> {

@@ -151,6 +151,7 @@ documents! {
         prefix: Option<KeySpan> = "Instead of a key: all keys with this prefix.",
         from: Option<Octets<'n>> = "Instead of a key: the first key of a range.",
         to: Option<Octets<'n>> = "With or without from: the end of the range, itself excluded.",
+        all: Option<bool> = "Confirms an empty prefix or from, which is otherwise refused.",
         previous: Option<bool> = "Return the previous records.",
     }
     request OperationGet<'n> {

@@ -13,7 +13,7 @@ use crate::http::api::{Api, Outcome, Shared, unexpected};
 use crate::http::documents::{Octets, Text, history as doc};
 use crate::http::error::HttpError;
 use crate::http::json::Parse;
-use crate::http::list::cursor_of;
+use crate::http::list::{check_start, cursor_of};
 
 /// A correct body, for error messages.
 const EXAMPLE: &str = r#"{"prefix":"app/","to_revision":7}"#;
@@ -40,6 +40,9 @@ pub(in crate::http) async fn undo(Extension(api): Shared, request: HttpRequest) 
         apply: undo.apply.unwrap_or(false),
         force: undo.force.unwrap_or(false),
     };
+    if options.apply {
+        check_start(Some(&span.from), undo.all).map_err(HttpError::bad_request)?;
+    }
     let page = match api.planned_page(&request, span.clone(), from).await? {
         Some(page) => page,
         None if options.apply => api.plan(request, span.clone()).await?,

@@ -114,7 +114,7 @@ fn an_undo_skips_later_changes_leases_and_expired_values() {
     set(json!({"key": "e", "value": "old", "ttl_seconds": 600}));
     let to = set(json!({"key": "f", "value": "old", "ttl_seconds": 0.001}));
     eventually("the expiry", || cluster.get(0, "f").status == 404);
-    delete(&cluster.url(0, "/v1/kv?prefix="));
+    delete(&cluster.url(0, "/v1/kv?prefix=&all"));
     cluster.set(0, "c", "new");
     cluster.set(0, "e", "old");
     let until = set(json!({"key": "g", "value": "lock", "lease": lease}));
@@ -122,7 +122,7 @@ fn an_undo_skips_later_changes_leases_and_expired_values() {
 
     let undo = |apply: bool, force: bool| {
         let body = json!({
-            "prefix": "", "to_revision": to, "until_revision": until, "apply": apply, "force": force,
+            "prefix": "", "all": true, "to_revision": to, "until_revision": until, "apply": apply, "force": force,
         });
         column(&write(&cluster, "/v1/undo", &body)["keys"], "/action")
     };

@@ -74,8 +74,9 @@ fn lease(cluster: &Cluster) -> Value {
 
 fn actions(cluster: &Cluster, (to, until): (&Value, &Value), apply: bool, force: Force) -> Value {
     let force = matches!(force, Force::Yes);
-    let body =
-        json!({"prefix": "", "to_revision": to, "until_revision": until, "apply": apply, "force": force});
+    let body = json!({
+        "prefix": "", "all": true, "to_revision": to, "until_revision": until, "apply": apply, "force": force,
+    });
     column(&write(cluster, "/v1/undo", &body)["keys"], "/action")
 }
 

@@ -199,7 +199,7 @@ fn a_path_that_a_client_shortened_deletes_no_more_than_one_key() {
     let by_query = delete(&cluster.url(0, "/v1/kv?prefix=home/."));
     assert_eq!((by_query.status, &by_query.body["deleted"]), (200, &json!(1)));
     assert_eq!(
-        delete(&cluster.url(0, "/v1/kv?prefix=")).body["deleted"],
+        delete(&cluster.url(0, "/v1/kv?prefix=&all=true")).body["deleted"],
         2,
         "all keys"
     );
@@ -332,4 +332,46 @@ fn a_write_through_a_proxy_that_drops_the_host_is_refused_with_the_fix() {
             .to_string()
             .contains("proxy_set_header Host")
     );
+}
+
+#[test]
+fn an_empty_prefix_or_start_changes_nothing_without_all() {
+    let cluster = start_nodes(1);
+    let before = cluster.set(0, "a", "old").body["revision"].clone();
+    cluster.set(0, "a", "new");
+    cluster.set(0, "b", "new");
+    let send = |path, body: Value| post(&cluster.url(0, path), &body.to_string());
+    let txn = |keys: Value| {
+        send(
+            "/v1/txn",
+            json!({"then": [{"txn": {"then": [{"delete": keys}]}}]}),
+        )
+    };
+    let undo = |apply: bool, all: Option<bool>| {
+        let body = json!({"prefix": "", "to_revision": before, "apply": apply, "all": all});
+        send("/v1/undo", body)
+    };
+    for refused in [
+        delete(&cluster.url(0, "/v1/kv?prefix=")),
+        delete(&cluster.url(0, "/v1/kv?prefix=&all=false")),
+        delete(&cluster.url(0, "/v1/kv?from=&to=c")),
+        txn(json!({"prefix": ""})),
+        txn(json!({"from": "", "to": "c"})),
+        undo(true, None),
+    ] {
+        assert_eq!(refused.status, 400, "{refused:?}");
+        assert!(
+            refused.body["error"].to_string().contains("set all to true"),
+            "{refused:?}"
+        );
+    }
+    assert_eq!(
+        undo(false, None).body["deleted"],
+        1,
+        "a dry run needs no confirmation"
+    );
+    assert_eq!(undo(true, Some(true)).body["deleted"], 1);
+    assert_eq!(cluster.get(0, "a").body["value"], "old");
+    assert_eq!(txn(json!({"prefix": "", "all": true})).status, 200);
+    assert_eq!(cluster.get(0, "a").status, 404);
 }
