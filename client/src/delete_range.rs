@@ -12,12 +12,17 @@ use crate::error::{Applied, Error};
 use crate::into_bytes::{IntoBytes, bytes};
 use crate::request::{OwnedClient, Sending, write_once};
 
+/// The refusal of a range with an empty start, which is what an unset variable leaves behind.
+pub(crate) const NEEDS_ALL: &str = "the prefix or the start of the range is empty, which selects all keys, or all \
+    up to the end of the range; nothing was changed. If you mean that, add .all()";
+
 /// Deletion of a range; see [`Client::delete_range`].
 #[derive(Clone, Debug)]
 #[must_use = "a delete begins when it is awaited"]
 pub struct DeleteRange<'a> {
     client: OwnedClient<'a>,
     span: KeySpan,
+    allows_all: bool,
     previous: Previous,
     idempotency_key: Option<Bytes>,
 }
@@ -38,9 +43,16 @@ impl<'a> DeleteRange<'a> {
         DeleteRange {
             client: OwnedClient::new(client),
             span,
+            allows_all: false,
             previous: Previous::Unwanted,
             idempotency_key: None,
         }
+    }
+
+    /// Confirms a range whose prefix or start is empty. Without this call, its deletion is rejected.
+    pub fn all(mut self) -> DeleteRange<'a> {
+        self.allows_all = true;
+        self
     }
 
     /// Also returns the deleted records.
@@ -56,6 +68,9 @@ impl<'a> DeleteRange<'a> {
     }
 
     async fn run(self) -> Result<DeletedRange, Error> {
+        if self.span.from.is_empty() && !self.allows_all {
+            return Err(Error::bad_request(NEEDS_ALL));
+        }
         let delete = Op::Delete {
             keys: Keys::Range {
                 from: &self.span.from,

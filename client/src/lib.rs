@@ -74,7 +74,8 @@
 //!
 //! # Logs and tests
 //! Background work has no caller to return an error to, so it reports through `tracing`: a lease that is lost,
-//! a mirror that is refused, and a token file whose token is refused. The module `testing` starts a real node.
+//! a mirror or a registration that is refused, and a token file whose token is refused. The module `testing`
+//! starts a real node.
 
 #[cfg(test)]
 extern crate self as raftkv_client;
@@ -119,6 +120,7 @@ mod per_runtime;
 mod placement;
 mod range;
 mod range_page;
+mod registration;
 mod request;
 mod reservations;
 mod retry;
@@ -150,7 +152,7 @@ pub use error::{Applied, Error, UnknownReason};
 pub use history::{Diff, History, Undo, UndoPage};
 pub use into_bytes::IntoBytes;
 pub use lease::{KeepAlive, Lease};
-pub use mirror::{Mirror, MirrorView};
+pub use mirror::{Mirror, MirrorView, OutOfRange};
 pub use raftkv_protocol::{
     Address, At, AuthError, AuthImport, AuthStatus, Branch, Change, CheckedFiles, ClusterId, ClusterVersion,
     Consistency, Consumer, DiffPage, Difference, DifferingMember, ErrorCode, EventFilter, Failure, Force,
@@ -165,6 +167,7 @@ pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};
 pub use range::{Lifetime, Range, RangeStream};
 pub use range_page::RangePage;
+pub use registration::{Register, Registration};
 pub use request::{Delete, Deleted, Get};
 pub use set::Set;
 pub use target::Target;

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use crate::client::Client;
 use crate::error::Error;
-use bounds::Bounds;
+pub use bounds::OutOfRange;
 use follower::{Follower, State};
 
 /// Copy of a range of keys in memory; see [`Client::mirror`]. Clones share the copy and its task, which ends
@@ -33,7 +33,7 @@ pub struct Mirror {
 pub struct MirrorView {
     records: Arc<BTreeMap<Bytes, Record>>,
     revision: Revision,
-    bounds: Arc<Bounds>,
+    span: KeySpan,
 }
 
 impl Client {
@@ -73,13 +73,6 @@ impl Mirror {
     pub fn current(&self) -> Result<MirrorView, Error> {
         self.state.has_changed().map_err(|_| Error::Closed)?;
         Ok(self.state.borrow().checked()?.view)
-    }
-
-    /// Returns the last state, even if the mirror is refused or has stopped.
-    #[deprecated(note = "use `current`, which fails if the mirror no longer follows the cluster")]
-    #[must_use]
-    pub fn view(&self) -> MirrorView {
-        self.state.borrow().view.clone()
     }
 
     /// Waits until keys have changed since the last call, or since the mirror was created, and returns the
@@ -129,15 +122,13 @@ impl MirrorView {
         self.revision
     }
 
-    /// Returns the record of a key. The key includes the prefix. A key outside of the mirror's range is always
-    /// missing, and the first such read logs a warning.
-    #[must_use]
-    pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&Record> {
-        let record = self.records.get(key.as_ref());
-        if record.is_none() {
-            self.bounds.note_missing(key.as_ref());
-        }
-        record
+    /// Returns the record of a key, or `None` if it does not exist. The key includes the prefix.
+    ///
+    /// # Errors
+    /// If the key is outside of the mirror's range.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<&Record>, OutOfRange> {
+        bounds::check(&self.span, key.as_ref())?;
+        Ok(self.records.get(key.as_ref()))
     }
 
     /// Returns all records, ordered by key.

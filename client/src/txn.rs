@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, Command, Compare, ErrorCode, Failure, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Relation,
-    Revision, Shape, Test, Txn, TxnResult,
+    Answer, Command, Compare, Keys, LeaseId, Lifetime, Op, OpResult, Previous, Relation, Revision, Shape,
+    Test, Txn, TxnResult,
 };
 
 use crate::client::{Client, unexpected};
 use crate::coordination::FencingToken;
+use crate::delete_range::NEEDS_ALL;
 use crate::error::{Applied, Error};
 use crate::into_bytes::{IntoBytes, bytes};
 use crate::request::write_once;
@@ -87,6 +88,8 @@ impl Check {
 }
 
 /// Operation of a [`Transaction`]. It sees the effects of the operations before it.
+///
+/// A transaction is rejected if an operation has an option of another kind, such as a delete with a limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation(Kind);
 
@@ -104,6 +107,7 @@ enum Kind {
     },
     Delete {
         target: Target,
+        allows_all: bool,
         previous: Previous,
     },
     Get {
@@ -113,6 +117,8 @@ enum Kind {
     },
     /// Encoded transaction.
     Nested(Bytes),
+    /// An operation that must not be sent, with the reason.
+    Invalid(&'static str),
 }
 
 impl Operation {
@@ -133,10 +139,11 @@ impl Operation {
     }
 
     /// Deletes a key or all keys of a range. The same transaction must not put any
-    /// of these keys, before or after.
+    /// of these keys, before or after. A range whose prefix or start is empty needs [`Operation::all`].
     pub fn delete(target: impl Into<Target>) -> Operation {
         Operation(Kind::Delete {
             target: target.into(),
+            allows_all: false,
             previous: Previous::Unwanted,
         })
     }
@@ -152,66 +159,83 @@ impl Operation {
 
     /// Runs another transaction inside this one.
     pub fn nested(transaction: &Transaction) -> Operation {
-        Operation(Kind::Nested(transaction.encoded()))
+        Operation(transaction.encoded().map_or_else(Kind::Invalid, Kind::Nested))
     }
 
-    /// Deletes the key automatically after this time. Only for a put; other operations ignore it.
+    /// Deletes the key automatically after this time. Only for a put.
     #[must_use]
     pub fn ttl(self, ttl: Duration) -> Operation {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         self.living(Lifetime::Ttl { ttl_ms })
     }
 
-    /// Attaches the key to a lease. Only for a put; other operations ignore it.
+    /// Attaches the key to a lease. Only for a put.
     #[must_use]
     pub fn lease(self, lease: LeaseId) -> Operation {
         self.living(Lifetime::Lease(lease))
     }
 
-    /// Keeps the time to live or the lease of the key. Only for a put; other operations ignore it.
+    /// Keeps the time to live or the lease of the key. Only for a put.
     #[must_use]
     pub fn keep_lifetime(self) -> Operation {
         self.living(Lifetime::Kept)
     }
 
     pub(crate) fn living(mut self, wanted: Lifetime) -> Operation {
-        if let Kind::Put { lifetime, .. } = &mut self.0 {
-            *lifetime = wanted;
-        }
+        let Kind::Put { lifetime, .. } = &mut self.0 else {
+            return Operation(Kind::Invalid(
+                "only a put takes ttl, lease or keep_lifetime: remove that call",
+            ));
+        };
+        *lifetime = wanted;
         self
     }
 
-    /// Also returns the old records. Only for a put or delete; other operations ignore it.
+    /// Confirms a range whose prefix or start is empty. Only for a delete.
+    #[must_use]
+    pub fn all(mut self) -> Operation {
+        let Kind::Delete { allows_all, .. } = &mut self.0 else {
+            return Operation(Kind::Invalid("only a delete takes all: remove that call"));
+        };
+        *allows_all = true;
+        self
+    }
+
+    /// Also returns the old records. Only for a put or delete.
     #[must_use]
     pub fn with_previous(mut self) -> Operation {
-        if let Kind::Put { previous, .. } | Kind::Delete { previous, .. } = &mut self.0 {
-            *previous = Previous::Wanted;
-        }
+        let (Kind::Put { previous, .. } | Kind::Delete { previous, .. }) = &mut self.0 else {
+            return Operation(Kind::Invalid(
+                "only a put or a delete takes with_previous: remove that call",
+            ));
+        };
+        *previous = Previous::Wanted;
         self
     }
 
-    /// Sets the returned data: whole records, keys without values, or only the number of keys. Only for a
-    /// get; other operations ignore it.
+    /// Sets the returned data: whole records, keys without values, or only the number of keys. Only for a get.
     #[must_use]
     pub fn shape(mut self, wanted: Shape) -> Operation {
-        if let Kind::Get { shape, .. } = &mut self.0 {
-            *shape = wanted;
-        }
+        let Kind::Get { shape, .. } = &mut self.0 else {
+            return Operation(Kind::Invalid("only a get takes a shape: remove that call"));
+        };
+        *shape = wanted;
         self
     }
 
-    /// Sets the maximum number of returned records. Only for a get; other operations ignore it. All keys of
-    /// the range are counted, so the limits of a transaction apply to the whole range.
+    /// Sets the maximum number of returned records. Only for a get. All keys of the range are counted, so the
+    /// limits of a transaction apply to the whole range.
     #[must_use]
     pub fn limit(mut self, keys: u32) -> Operation {
-        if let Kind::Get { limit, .. } = &mut self.0 {
-            *limit = Some(keys);
-        }
+        let Kind::Get { limit, .. } = &mut self.0 else {
+            return Operation(Kind::Invalid("only a get takes a limit: remove that call"));
+        };
+        *limit = Some(keys);
         self
     }
 
-    fn borrow(&self) -> Op<'_> {
-        match &self.0 {
+    fn borrow(&self) -> Result<Op<'_>, &'static str> {
+        Ok(match &self.0 {
             Kind::Put {
                 key,
                 value,
@@ -224,7 +248,12 @@ impl Operation {
                 previous: *previous,
             },
             Kind::Increment { key, by } => Op::Increment { key, by: *by },
-            Kind::Delete { target, previous } => Op::Delete {
+            Kind::Delete {
+                target: Target::Range(span),
+                allows_all: false,
+                ..
+            } if span.from.is_empty() => return Err(NEEDS_ALL),
+            Kind::Delete { target, previous, .. } => Op::Delete {
                 keys: target.borrow(),
                 previous: *previous,
             },
@@ -234,7 +263,8 @@ impl Operation {
                 limit: *limit,
             },
             Kind::Nested(encoded) => Op::Txn(encoded),
-        }
+            Kind::Invalid(reason) => return Err(reason),
+        })
     }
 }
 
@@ -303,20 +333,28 @@ impl Transaction {
         self
     }
 
-    fn encoded(&self) -> Bytes {
-        let inner = self.borrow().encode();
-        match self.guards.is_empty() {
+    fn encoded(&self) -> Result<Bytes, &'static str> {
+        let inner = self.borrow()?.encode();
+        Ok(match self.guards.is_empty() {
             true => inner,
             false => guarded(&self.guards, &inner).encode(),
-        }
+        })
     }
 
-    fn borrow(&self) -> Txn<'_> {
-        Txn {
+    fn borrow(&self) -> Result<Txn<'_>, &'static str> {
+        Ok(Txn {
             compare: self.checks.iter().map(Check::borrow).collect(),
-            then: self.then.iter().map(Operation::borrow).collect(),
-            otherwise: self.otherwise.iter().map(Operation::borrow).collect(),
-        }
+            then: self
+                .then
+                .iter()
+                .map(Operation::borrow)
+                .collect::<Result<_, _>>()?,
+            otherwise: self
+                .otherwise
+                .iter()
+                .map(Operation::borrow)
+                .collect::<Result<_, _>>()?,
+        })
     }
 }
 
@@ -357,10 +395,11 @@ impl Client {
     /// is no longer valid. Nothing is changed then.
     pub async fn transact(&self, transaction: Transaction) -> Result<TxnResult, Error> {
         let once = transaction.idempotency_key.as_deref();
+        let txn = transaction.borrow().map_err(Error::bad_request)?;
         if transaction.guards.is_empty() {
-            return run(self, once, transaction.borrow()).await;
+            return run(self, once, txn).await;
         }
-        let inner = transaction.borrow().encode();
+        let inner = txn.encode();
         let done = run(self, once, guarded(&transaction.guards, &inner)).await?;
         within_guards(done, &transaction.guards)
     }
@@ -374,12 +413,11 @@ impl Client {
     /// transaction has guards, or as for [`Client::transact`]. Nothing is changed then.
     pub async fn import(&self, floor: Revision, transaction: Transaction) -> Result<TxnResult, Error> {
         if !transaction.guards.is_empty() {
-            let message = "an import cannot have guards; use conditions";
-            return Err(Error::Rejected(Failure::new(ErrorCode::BadRequest, message)));
+            return Err(Error::bad_request("an import cannot have guards; use conditions"));
         }
         let command = Command::Import {
             floor,
-            txn: transaction.borrow(),
+            txn: transaction.borrow().map_err(Error::bad_request)?,
         };
         match write_once(self, transaction.idempotency_key.as_deref(), &command).await? {
             Answer::Txn(result) => Ok(result),

@@ -4,16 +4,20 @@ use std::any::type_name;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use raftkv_protocol::{Record, Revision};
+use raftkv_protocol::Record;
 use thiserror::Error;
 
-/// A value that is not of the expected type.
+use crate::mirror::OutOfRange;
+
+/// A value that is not of the expected type, or that a mirror cannot know.
 #[derive(Clone, Debug, Error)]
-#[error("the value of revision {revision} is not a valid {expected}: {reason}")]
-pub struct ValueError {
-    revision: Revision,
-    expected: &'static str,
-    reason: String,
+#[error("{0}")]
+pub struct ValueError(String);
+
+impl From<OutOfRange> for ValueError {
+    fn from(error: OutOfRange) -> ValueError {
+        ValueError(error.to_string())
+    }
 }
 
 /// Conversions of the value of a [`Record`], in addition to [`Record::text`].
@@ -54,9 +58,8 @@ pub fn to_json(value: &(impl serde::Serialize + ?Sized)) -> Result<bytes::Bytes,
 }
 
 fn invalid<T>(record: &Record, reason: &dyn Display) -> ValueError {
-    ValueError {
-        revision: record.mod_revision,
-        expected: type_name::<T>(),
-        reason: reason.to_string(),
-    }
+    let (revision, expected) = (record.mod_revision, type_name::<T>());
+    ValueError(format!(
+        "the value of revision {revision} is not a valid {expected}: {reason}"
+    ))
 }

@@ -5,7 +5,7 @@ use raftkv_client::{Client, MirrorView, TypedValue, ValueError};
 use crate::Outcome;
 
 fn pool_size(settings: &MirrorView) -> Result<(i64, i64), ValueError> {
-    let setting = |key, default| settings.get(key).map_or(Ok(default), TypedValue::parse);
+    let setting = |key, default| settings.get(key)?.map_or(Ok(default), TypedValue::parse);
     Ok((setting("config/min", 1)?, setting("config/max", 4)?))
 }
 

@@ -1,31 +1,23 @@
-//! Service discovery: instances register under a lease, and their callers keep a list of them.
+//! Service discovery: instances register their addresses, and their callers keep a list of them.
 
 use std::time::Duration;
 
-use raftkv_client::{Client, Error, EventFilter, KeySpan, Revision};
+use raftkv_client::Client;
 
 use crate::Outcome;
 
 pub(crate) async fn register(client: &Client, service: &str, address: &str) -> Outcome {
-    loop {
-        if let Err(error) = stay_registered(client, service, address).await {
-            println!("not registered: {error}");
-            tokio::time::sleep(Duration::from_secs(1)).await;
-        }
-    }
-}
-
-async fn stay_registered(client: &Client, service: &str, address: &str) -> Result<(), Error> {
     let key = format!("service/{service}/{address}");
-    let lease = client.hold_lease(Duration::from_secs(10)).await?;
-    loop {
-        let revision = client.set(&key, address.to_owned()).lease(lease.id()).await?;
-        println!("registered {address}");
-        let own = client.watch(KeySpan::one(key.as_bytes()));
-        let deletes = own.filter(EventFilter::Deletes);
-        let mut deletes = deletes.from_revision(Revision(revision.0 + 1)).stream();
-        deletes.next().await.transpose()?;
-    }
+    // The instance may start before the cluster.
+    let _registration = loop {
+        match client.register(&key, address.to_owned()).await {
+            Ok(registration) => break registration,
+            Err(error) => println!("not registered: {error}"),
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    };
+    println!("registered {address}");
+    std::future::pending().await
 }
 
 pub(crate) async fn follow(client: &Client, service: &str) -> Outcome {

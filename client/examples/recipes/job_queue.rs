@@ -37,7 +37,8 @@ pub(crate) async fn work(client: &Client) -> Outcome {
     let mut queue = client.mirror("queue/").await?;
     let mut view = queue.current()?;
     while !view.records().is_empty() {
-        let is_free = |job: &[u8]| !job.ends_with(b"/claim") && view.get(claim_of(job)).is_none();
+        let is_free =
+            |job: &[u8]| !job.ends_with(b"/claim") && !view.records().contains_key(&claim_of(job)[..]);
         let free: Vec<_> = view.records().iter().filter(|(job, _)| is_free(job)).collect();
         if let Some((job, record)) = fastrand::choice(free) {
             try_job(client, job, record).await?;

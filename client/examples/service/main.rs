@@ -47,7 +47,9 @@ async fn book(
     Json(booking): Json<Booking>,
 ) -> Result<StatusCode, StatusCode> {
     let config = app.config.current().map_err(|error| status_of(&error))?;
-    let sales = config.get("config/sales");
+    let sales = config
+        .get("config/sales")
+        .map_err(|error| status_of(&error.into()))?;
     if sales.is_some_and(|sales| sales.value == "closed") {
         return Err(StatusCode::FORBIDDEN);
     }
@@ -77,9 +79,16 @@ async fn ready(State(app): State<App>) -> StatusCode {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let endpoints = env::var("KVCTL_ENDPOINTS").unwrap_or_else(|_| "127.0.0.1:7001".to_owned());
     let builder = Client::builder().endpoints(endpoints.split(','));
+    let client = builder.token_from_environment().build()?;
     let router = Router::new()
         .route("/seats/{seat}", get(show).put(book))
         .route("/readyz", get(ready))
-        .with_state(App::new(builder.token_from_environment().build()?).await?);
-    Ok(axum::serve(TcpListener::bind("127.0.0.1:3000").await?, router).await?)
+        .with_state(App::new(client.clone()).await?);
+    let listener = TcpListener::bind("127.0.0.1:3000").await?;
+    // Callers find the running instances below this prefix.
+    let address = listener.local_addr()?.to_string();
+    let _registration = client
+        .register(format!("service/seats/{address}"), address)
+        .await?;
+    Ok(axum::serve(listener, router).await?)
 }

@@ -15,7 +15,7 @@ const TRIES_FOR_ROOM: u32 = 60;
 const PAUSE_FOR_ROOM: Duration = Duration::from_millis(500);
 
 /// Deletes all keys of `span` in steps, each at its own revision. Returns their number and the last revision,
-/// or `None` if there were no keys.
+/// or `None` if there were no keys. The caller must have confirmed a range with an empty start.
 ///
 /// # Errors
 /// The same as any write. Earlier steps stay done.
@@ -53,7 +53,7 @@ pub async fn delete_with_progress(
             from: span.from.clone(),
             to: Some(end.clone()),
         };
-        match client.delete_range(step).await {
+        match client.delete_range(step).all().await {
             Ok(deleted) => {
                 count += deleted.count;
                 revision = Some(deleted.revision);

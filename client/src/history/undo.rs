@@ -12,6 +12,7 @@ use raftkv_protocol::{
 use super::Diff;
 use super::plan::{Plan, unusable};
 use crate::client::unexpected;
+use crate::delete_range::NEEDS_ALL;
 use crate::error::{Applied, Error};
 use crate::request::NO_LIMITS;
 
@@ -26,6 +27,7 @@ use crate::request::NO_LIMITS;
 pub struct Undo<'a> {
     diff: Diff<'a>,
     options: UndoOptions,
+    allows_all: bool,
     file: Option<Arc<File>>,
     plan: Option<Plan>,
     /// Number of pages in the plan.
@@ -56,6 +58,7 @@ impl<'a> Undo<'a> {
         Undo {
             diff,
             options: UndoOptions::default(),
+            allows_all: false,
             file: None,
             plan: None,
             planned: 0,
@@ -76,6 +79,12 @@ impl<'a> Undo<'a> {
         self
     }
 
+    /// Confirms a range whose prefix or start is empty. Without this call, only a dry run of it is allowed.
+    pub fn all(mut self) -> Undo<'a> {
+        self.allows_all = true;
+        self
+    }
+
     /// Keeps the plan in this file, which must be open for reading and writing. If the file contains the plan
     /// of the same undo, that replaces history. So another process can complete an undo that has stopped.
     /// It has no effect once the plan is started.
@@ -90,8 +99,11 @@ impl<'a> Undo<'a> {
     /// # Errors
     /// The same as [`Diff::next_page`]. [`Error::Rejected`] with `permission_denied` if the client may not write
     /// a key, with `no_space` if the plan cannot be stored, and with `bad_request` if the file of
-    /// [`Undo::plan_file`] has other content.
+    /// [`Undo::plan_file`] has other content, or the undo needs [`Undo::all`].
     pub async fn plan_page(&mut self) -> Result<Option<DiffPage>, Error> {
+        if self.options.apply && self.subject().0.from.is_empty() && !self.allows_all {
+            return Err(Error::bad_request(NEEDS_ALL));
+        }
         if self.diff.0.is_at_end {
             return Ok(None);
         }

@@ -9,7 +9,7 @@ use raftkv_protocol::{ErrorCode, KeySpan, KeyValue, Record, WatchEvent};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::{Bounds, MirrorView};
+use super::MirrorView;
 use crate::backoff::Backoff;
 use crate::client::Client;
 use crate::error::Error;
@@ -40,7 +40,7 @@ impl State {
 
 pub(super) struct Follower {
     client: Client,
-    bounds: Arc<Bounds>,
+    span: KeySpan,
     watch: Watch,
     state: watch::Sender<State>,
 }
@@ -51,8 +51,7 @@ impl Follower {
         client: Client,
         span: KeySpan,
     ) -> Result<(Follower, watch::Receiver<State>), Error> {
-        let bounds = Arc::new(Bounds::new(span));
-        let (view, watch) = snapshot(&client, &bounds).await?;
+        let (view, watch) = snapshot(&client, &span).await?;
         let (state, receiver) = watch::channel(State {
             view,
             updates: 0,
@@ -62,7 +61,7 @@ impl Follower {
         Ok((
             Follower {
                 client,
-                bounds,
+                span,
                 watch,
                 state,
             },
@@ -124,7 +123,7 @@ impl Follower {
         let mut backoff = Backoff::new(RELOAD_FIRST, RELOAD_LONGEST);
         loop {
             sleep(backoff.next(fastrand::u32(..))).await;
-            match snapshot(&self.client, &self.bounds).await {
+            match snapshot(&self.client, &self.span).await {
                 Ok((view, watch)) if !lags(&watch, &self.watch) => {
                     self.watch = watch;
                     self.state.send_modify(|state| {
@@ -148,8 +147,8 @@ impl Follower {
 }
 
 /// Reads all keys, and returns them with the watch of their later changes.
-async fn snapshot(client: &Client, bounds: &Arc<Bounds>) -> Result<(MirrorView, Watch), Error> {
-    let watch = client.watch(bounds.span.clone()).from_snapshot();
+async fn snapshot(client: &Client, span: &KeySpan) -> Result<(MirrorView, Watch), Error> {
+    let watch = client.watch(span.clone()).from_snapshot();
     let mut watch = watch.progress(client.silence().heartbeat).stream();
     let mut records = BTreeMap::new();
     // A watch has a time-out until its first item, and none afterwards.
@@ -162,7 +161,7 @@ async fn snapshot(client: &Client, bounds: &Arc<Bounds>) -> Result<(MirrorView, 
                 let view = MirrorView {
                     records: Arc::new(records),
                     revision,
-                    bounds: Arc::clone(bounds),
+                    span: span.clone(),
                 };
                 return Ok((view, watch));
             }

@@ -6,12 +6,12 @@
 
 mod behaviour;
 mod fake_server;
+mod misuse;
 mod options;
 #[cfg(feature = "cli")]
 mod programs;
 mod ranges;
 mod released;
-mod released_0_6;
 mod runtimes;
 mod services;
 mod stopping;

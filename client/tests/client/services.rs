@@ -99,20 +99,3 @@ async fn a_lost_lease_is_logged() {
     };
     tokio::time::timeout(TTL / 10, logged).await.unwrap();
 }
-
-#[tokio::test]
-async fn a_mirror_warns_once_of_a_key_outside_of_its_range() {
-    let example = Example::start();
-    let log = tempfile::NamedTempFile::new().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap()));
-    let _subscription = tracing::subscriber::set_default(subscriber.finish());
-    let client = example.client();
-    client.set("flags/checkout", "off").await.unwrap();
-    let mirror = client.mirror("flags/").await.unwrap();
-    for key in ["flags/absent", "checkout", "checkout"] {
-        assert_eq!(mirror.current().unwrap().get(key), None);
-    }
-    let text = std::fs::read_to_string(log.path()).unwrap();
-    assert_eq!(text.matches("outside of the mirror's range").count(), 1, "{text}");
-    assert!(text.contains("such as \"flags/checkout\""), "{text}");
-}

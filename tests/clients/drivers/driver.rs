@@ -11,8 +11,8 @@ use futures_util::{FutureExt, StreamExt};
 use raftkv_client::testing::Node;
 use raftkv_client::{
     Applied, Check, Client, Error, ErrorCode, FencingToken, KeepAlive, KeyValue, Leaders, Leadership,
-    LockGuard, Mirror, OpResult, Operation, Order, Revision, TlsFiles, Transaction, Watch, WatchEvent,
-    WatchItem,
+    LockGuard, Mirror, OpResult, Operation, Order, Registration, Revision, TlsFiles, Transaction, Watch,
+    WatchEvent, WatchItem,
 };
 use serde_json::{Value, json};
 
@@ -22,6 +22,7 @@ enum Handle {
     /// The flag tells whether the first view was returned.
     Mirror(Mirror, bool),
     Lease(Arc<KeepAlive>),
+    Registration(Registration),
     Lock(LockGuard),
     Leadership(Leadership),
     Leaders(Box<Leaders>),
@@ -137,7 +138,12 @@ async fn call(client: &Client, op: &str, command: &Value) -> Result<Value, Error
             let set = with(set, seconds(&command["ttl"]), |set, ttl| set.ttl(ttl));
             json!(set.await?.to_string())
         }
-        "delete" if key.is_empty() => json!(client.delete_prefix(prefix).await?.count),
+        "delete" if key.is_empty() => {
+            let delete = with(client.delete_prefix(prefix), command.get("all"), |delete, _| {
+                delete.all()
+            });
+            json!(delete.await?.count)
+        }
         "delete" => {
             let delete = with(client.delete(key), unchanged, |delete, at| delete.if_revision(at));
             json!(u8::from(delete.await?.existed))
@@ -184,6 +190,10 @@ async fn open(client: &Client, op: &str, command: &Value) -> Result<(Value, Opti
         "lease" => {
             let lease = client.hold_lease(ttl).await?;
             (json!(lease.id().to_string()), Handle::Lease(Arc::new(lease)))
+        }
+        "register" => {
+            let registration = client.register(key, data(&command["value"])).ttl(ttl).await?;
+            (Value::Null, Handle::Registration(registration))
         }
         "lock" => {
             let lock = client.lock(key).ttl(ttl);
@@ -243,7 +253,10 @@ async fn advance(handle: &mut Handle, op: &str, command: &Value) -> Result<Value
         }
         ("mirrored", Handle::Mirror(mirror, _)) => {
             let view = mirror.current()?;
-            json!(view.get(data(&command["key"])).map(|record| shown(&record.value)))
+            json!(
+                view.get(data(&command["key"]))?
+                    .map(|record| shown(&record.value))
+            )
         }
         ("age", Handle::Mirror(mirror, _)) => json!(mirror.age().as_secs_f64()),
         ("held", Handle::Lease(lease)) => json!(lease.is_held()),
@@ -278,6 +291,7 @@ async fn run(handles: &Handles, command: &Value) -> Result<Value, Error> {
             handles.put(on, Handle::Lease(Arc::clone(&lease)));
             return advance(&mut Handle::Lease(lease), op, command).await;
         }
+        ("release", Some(Handle::Registration(registration))) => registration.close().await?,
         ("release", Some(Handle::Lock(lock))) => lock.release().await?,
         ("release", Some(Handle::Leadership(leadership))) => leadership.resign().await?,
         (op, Some(Handle::Client(client))) => {

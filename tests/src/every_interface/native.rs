@@ -97,7 +97,7 @@ impl State {
                 Observed::Deleted(deleted.existed, deleted.revision)
             }
             Ask::DeleteRange { span, previous } => {
-                let delete = client.delete_range(span.clone());
+                let delete = client.delete_range(span.clone()).all();
                 let deleted = match previous {
                     Previous::Wanted => delete.with_previous().await?,
                     Previous::Unwanted => delete.await?,
@@ -249,7 +249,9 @@ impl State {
                 telling(put, *previous)
             }
             Operation::Increment { key, by } => ClientOperation::increment(key.clone(), *by),
-            Operation::Delete { keys, previous } => telling(ClientOperation::delete(target(keys)), *previous),
+            Operation::Delete { keys, previous } => {
+                telling(ClientOperation::delete(target(keys)).all(), *previous)
+            }
             Operation::Get { keys, shape, limit } => {
                 let get = ClientOperation::get(target(keys)).shape(*shape);
                 match limit {

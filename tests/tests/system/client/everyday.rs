@@ -121,7 +121,7 @@ fn a_mirror_shows_whole_revisions_while_nodes_fail() -> Outcome {
         }
         let deleted = client.delete("m/7").await?;
         let view = timeout(PATIENCE, mirror.reached(deleted.revision)).await??;
-        assert!(view.get("m/7").is_none() && view.get("m/8").is_some());
+        assert!(view.get("m/7")?.is_none() && view.get("m/8")?.is_some());
         assert!(first.records().is_empty(), "a view never changes");
         Ok(())
     })

@@ -148,7 +148,7 @@ impl Undo {
 impl<'a> Run<'a> {
     fn dry_run(&self, revisions: (Option<u64>, Option<u64>)) -> Result<raftkv_client::Undo<'a>, Trouble> {
         let diff = self.arguments.compared.diff(self.client, revisions)?;
-        Ok(diff.undo().force(self.arguments.force))
+        Ok(diff.undo().all().force(self.arguments.force))
     }
 
     async fn preview(&mut self) -> Result<(), Trouble> {

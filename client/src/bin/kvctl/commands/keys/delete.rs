@@ -140,12 +140,16 @@ impl Delete {
 }
 
 async fn delete_at_once(span: KeySpan, client: &Client) -> Result<DeletedRange, Trouble> {
-    client.delete_range(span).await.map_err(|source| match source {
-        Error::Rejected(ref failure) if failure.code == ErrorCode::TooLarge => {
-            Trouble::TooManyKeys { source }
-        }
-        source => source.into(),
-    })
+    client
+        .delete_range(span)
+        .all()
+        .await
+        .map_err(|source| match source {
+            Error::Rejected(ref failure) if failure.code == ErrorCode::TooLarge => {
+                Trouble::TooManyKeys { source }
+            }
+            source => source.into(),
+        })
 }
 
 async fn delete_steps(span: KeySpan, client: &Client) -> Result<DeletedRange, Trouble> {

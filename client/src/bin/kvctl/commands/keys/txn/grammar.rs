@@ -176,7 +176,7 @@ fn operation(mut line: Line, doubts: &mut Vec<Doubt>) -> Result<(Operation, Shap
                     span: span.clone(),
                 });
             }
-            let delete = Operation::delete(target);
+            let delete = Operation::delete(target).all();
             match line.take_keyword("previous") {
                 true => delete.with_previous(),
                 false => delete,
@@ -357,8 +357,8 @@ mod tests {
                 Operation::put("k4", "v").keep_lifetime(),
                 Operation::increment("n", 1),
                 Operation::increment("n2", -5),
-                Operation::delete("k5").with_previous(),
-                Operation::delete(KeySpan::prefix(b"p/")),
+                Operation::delete("k5").all().with_previous(),
+                Operation::delete(KeySpan::prefix(b"p/")).all(),
             ])
             .otherwise([
                 Operation::get("a"),
