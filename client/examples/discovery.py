@@ -7,21 +7,14 @@ import time
 from raftkv import Client, Error, Prefix
 
 
-def stay_registered(client: Client, key: str, address: str) -> None:
-    with client.lease(ttl=10) as lease, client.watch(key) as changes:
-        while True:
-            client.set(key, address, lease=lease.id)
-            print(f"registered {address}", flush=True)
-            for batch in changes:
-                if batch.events[0].record is None:
-                    break
-
-
 def register(client: Client, service: str, address: str) -> None:
     while True:
         try:
-            stay_registered(client, f"service/{service}/{address}", address)
+            with client.register(f"service/{service}/{address}", address):
+                print(f"registered {address}", flush=True)
+                signal.pause()  # A real instance serves its callers here.
         except Error as error:
+            # The instance may start before the cluster.
             print(f"not registered: {error}", flush=True)
             time.sleep(1)
 

@@ -5,7 +5,7 @@ import re
 import sys
 from contextlib import suppress
 
-from raftkv import Check, Client, ConditionFailed, Op, Prefix, Record
+from raftkv import Check, Client, ConditionFailed, Key, Op, Prefix, Record
 
 
 def result_of(job: Record) -> Op:
@@ -24,11 +24,11 @@ def work(client: Client) -> None:
                 claim = f"{job.key}/claim"
                 with suppress(ConditionFailed):
                     taken = client.transact(
-                        when=[Check.exists(job.key), Check.absent(claim)], then=[Op.put(claim, "", ttl=10)]
+                        when=[Check.exists(Key(job.key)), Check.absent(claim)], then=[Op.put(claim, "", ttl=10)]
                     )
                     client.transact(
                         when=[Check.create_revision(claim, "=", taken.revision)],
-                        then=[result_of(job), Op.delete(job.key), Op.delete(claim)],
+                        then=[result_of(job), Op.delete(Key(job.key)), Op.delete(claim)],
                     )
 
 

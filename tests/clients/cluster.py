@@ -81,13 +81,16 @@ class Cluster:
         self._client_certificates = client_certificates
 
     async def start(self) -> None:
+        """Starts the nodes that do not run."""
         peers = {f"node{number}": address for number, address in enumerate(self.advertised)}
         for node, listen, http in zip(peers, self.listeners, self.addresses, strict=True):
+            if node in self.nodes and self.nodes[node].returncode is None:
+                continue
             flags = ["--id", node, "--listen", listen, "--advertise", peers[node], "--http", http]
             flags += ["--data-dir", str(self.directory / node), *await self._tls_flags(node)]
             if others := ",".join(f"{other}={address}" for other, address in peers.items() if other != node):
                 flags += ["--peers", others]
-            with open(self.directory / f"{node}.log", "w") as log:
+            with open(self.directory / f"{node}.log", "a") as log:
                 command = [BINARIES / "server", *flags]
                 self.nodes[node] = await start(*command, variables={"RAFTKV_THREADS": "1"}, stdout=log, stderr=log)
         if self._client_certificates:

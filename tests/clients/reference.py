@@ -79,9 +79,9 @@ def members(definition: ast.ClassDef) -> Iterator[tuple[str, str, str]]:
 def python(package: Path) -> Iterator[str]:
     yield f"""{head("Python")}
 
-`Client`, `Watch`, `Mirror`, `Lease` and `Lock` are the blocking forms of the classes whose names begin with `Async`.
-They have the same members, without `async` and `await`.
-`Data` is `str | bytes`, `Keys` is `Data | Prefix | Range`, and `File` is a path."""
+`Client`, `Watch`, `Mirror`, `Registration`, `Lease` and `Lock` are the blocking forms of the classes whose
+names begin with `Async`. They have the same members, without `async` and `await`.
+`Data` is `str | bytes`, `Selection` is `Key | Prefix | Range`, `Keys` is `Data | Selection`, and `File` is a path."""
     files = [file for file in package.rglob("*.py") if file.parent.name != "_blocking"]
     nodes = [node for file in files for node in ast.parse(file.read_text()).body]
     classes = {node.name: node for node in nodes if isinstance(node, ast.ClassDef)}

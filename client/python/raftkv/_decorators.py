@@ -20,11 +20,11 @@ from contextlib import (
 )
 from typing import Any
 
-from ._errors import log
-
 Function = Callable[..., Any]
 NewBlock = Callable[[], AbstractContextManager[object]]
 NewAsyncBlock = Callable[[], AbstractAsyncContextManager[object]]
+# The context managers that `contextlib` makes from generators.
+_MANAGERS = (ContextDecorator, AsyncContextDecorator)
 
 
 def in_async_block(function: Function, new_block: NewAsyncBlock) -> Function:
@@ -32,7 +32,7 @@ def in_async_block(function: Function, new_block: NewAsyncBlock) -> Function:
 
     async def coroutine(*args: Any, **kwargs: Any) -> Any:
         async with new_block():
-            return await function(*args, **kwargs)
+            return _finished(await function(*args, **kwargs))
 
     def hidden(*args: Any, **kwargs: Any) -> Any:
         call = functools.partial(function, *args, **kwargs)
@@ -54,14 +54,6 @@ def in_block(function: Function, new_block: NewBlock) -> Function:
     inner = inspect.unwrap(function)
     hides_async, hides_generator = _is_async(inner), inspect.isgeneratorfunction(inner)
 
-    @functools.cache
-    def warn_once() -> None:
-        log.warning(
-            "the block that decorates %s does not cover the work that this function leaves to its result: "
-            "use `with` inside of that work",
-            getattr(function, "__name__", function),
-        )
-
     def plain(*args: Any, **kwargs: Any) -> Any:
         call = functools.partial(function, *args, **kwargs)
         # A wait on the event loop would keep the holder of the lock from going on.
@@ -73,9 +65,11 @@ def in_block(function: Function, new_block: NewBlock) -> Function:
             covered = _covered_async(result, call, lambda: _InThread(new_block()))
         elif hides_generator:
             covered = _covered(result, call, new_block)
-        if covered is result and (is_on_loop or inspect.isgenerator(result) or inspect.isasyncgen(result)):
-            warn_once()
-        return covered
+        if covered is not result:
+            return covered
+        if is_on_loop:
+            raise _uncovered(result)
+        return _finished(result)
 
     def generator(*args: Any, **kwargs: Any) -> Generator[Any, Any, Any]:
         with new_block():
@@ -83,6 +77,22 @@ def in_block(function: Function, new_block: NewBlock) -> Function:
 
     wrapper: Function = generator if inspect.isgeneratorfunction(function) else plain
     return functools.wraps(function)(wrapper)
+
+
+def _finished(result: Any) -> Any:
+    """Refuses a result whose body would run after the end of the block, without the lock."""
+    if inspect.isgenerator(result) or inspect.isasyncgen(result) or isinstance(result, _MANAGERS):
+        raise _uncovered(result)
+    return result
+
+
+def _uncovered(result: object) -> TypeError:
+    if isinstance(result, asyncio.Future):
+        result.cancel()
+    return TypeError(
+        f"the decorated function returns a {type(result).__name__}, whose work the block would not cover: "
+        "decorate the function that does this work, or use `with` inside of it"
+    )
 
 
 def _is_async(function: Function) -> bool:
@@ -157,7 +167,7 @@ def _iterated_in(new_block: NewAsyncBlock, function: Function) -> Function:
 async def _awaited_in(block: AbstractAsyncContextManager[object], body: Coroutine[Any, Any, Any]) -> Any:
     with closing(body):
         async with block:
-            return await body
+            return _finished(await body)
 
 
 class _InThread:

@@ -1,15 +1,20 @@
 """Keys, values and ranges, and their form in requests and answers."""
 
-import inspect
 import json
 import re
-import warnings
 from base64 import b64decode, b64encode
 from dataclasses import dataclass
 from typing import Any
 
 Data = str | bytes
 Json = dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class Key:
+    """Exactly one key. Plain text means the same, but is refused where it may have been meant as a prefix."""
+
+    key: Data
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,7 +32,8 @@ class Range:
     end: Data | None = None
 
 
-Keys = Data | Prefix | Range
+Selection = Key | Prefix | Range
+Keys = Data | Selection
 
 
 def to_bytes(data: Data) -> bytes:
@@ -49,40 +55,49 @@ def bounds(keys: Keys) -> dict[str, bytes]:
         return {"prefix": to_bytes(keys.prefix)}
     if isinstance(keys, Range):
         return {"from": to_bytes(keys.start)} | ({} if keys.end is None else {"to": to_bytes(keys.end)})
-    key = to_bytes(keys)
+    key = to_bytes(keys.key if isinstance(keys, Key) else keys)
     if not key:
         raise ValueError('the key is empty: give a key, or Prefix("") for all keys')
     return {"key": key}
 
 
-def below(prefix: Keys) -> dict[str, bytes]:
-    """Like `bounds`, for the calls that take plain text for a prefix."""
-    if isinstance(prefix, Prefix | Range):
-        return bounds(prefix)
-    selected = bounds(Prefix(prefix))
-    _deprecate(f"plain text as a prefix is deprecated: write Prefix({prefix!r})")
-    return selected
+def range_of(keys: Selection) -> dict[str, bytes]:
+    """Like `bounds`, for the calls that read a range. They have no parameter for one key."""
+    if not isinstance(keys, Selection):
+        raise TypeError(_ambiguous(keys))
+    fields = bounds(keys)
+    return {"from": fields["key"], "to": fields["key"] + b"\0"} if "key" in fields else fields
 
 
 def key_or_range(keys: Keys) -> dict[str, bytes]:
-    """Like `bounds`, for the calls in which text that looks like a prefix is probably meant as one."""
-    selected = bounds(keys)
-    if selected.get("key", b"").endswith(b"/"):
-        key = to_key(selected["key"])
-        end = key + "\0"
-        _deprecate(
-            f"{key!r} is one key here: write Prefix({key!r}) for all keys below it, "
-            f"or Range({key!r}, {end!r}) for only this key"
+    """Like `bounds`, for the calls in which text that ends in a slash is probably meant as a prefix."""
+    if not isinstance(keys, Selection) and to_bytes(keys).endswith(b"/"):
+        raise ValueError(_ambiguous(keys))
+    return bounds(keys)
+
+
+def _ambiguous(text: Data) -> str:
+    key = to_key(text)
+    return f"{key!r} is ambiguous: write Prefix({key!r}) for all keys that begin with it, or Key({key!r}) for one key"
+
+
+def check_start(fields: dict[str, bytes], *, all: bool) -> None:
+    """Refuses to change a range with an empty start, which is what an unset variable leaves behind."""
+    if fields.get("prefix", fields.get("from")) == b"" and all is not True:
+        raise ValueError(
+            "the prefix or the start of the range is empty, which selects all keys, or all up to the end of the range; "
+            "nothing was changed. If you mean that, pass all=True"
         )
-    return selected
 
 
-def _deprecate(message: str) -> None:
-    """Attributes the warning to the caller of the library, because Python's filters go by that module."""
-    frame, level = inspect.currentframe(), 1
-    while frame and frame.f_globals.get("__name__", "").startswith("raftkv."):
-        frame, level = frame.f_back, level + 1
-    warnings.warn(message, DeprecationWarning, stacklevel=level)
+def deleted_by(keys: Keys, *, all: bool) -> dict[str, bytes]:
+    """Like `key_or_range`, for a delete."""
+    fields = key_or_range(keys)
+    check_start(fields, all=all)
+    # No key is empty, so these are the same keys. Unlike the field `all`, this form is known to nodes of each version.
+    if fields.get("prefix") == b"":
+        return {"from": b"\0"}
+    return fields | {"from": b"\0"} if fields.get("from") == b"" else fields
 
 
 def json_value(value: object) -> str:

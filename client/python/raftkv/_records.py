@@ -120,8 +120,9 @@ class View(Mapping[str, Record]):
         self._records, self.revision, self._bounds = records, revision, bounds
 
     def __getitem__(self, key: str) -> Record:
-        if key not in self._records and self._bounds and isinstance(key, str):
-            self._bounds.note_missing(key)
+        key = to_key(key)
+        if key not in self._records and self._bounds:
+            self._bounds.check(key)
         return self._records[key]
 
     def __iter__(self) -> Iterator[str]:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ._http import Request
-from ._keys import Data, Json, Keys, bounds, json_value, key_or_range, to_bytes, to_json
+from ._keys import Data, Json, Key, Keys, bounds, deleted_by, json_value, key_or_range, to_bytes, to_json
 from ._records import Record, Token, record_of
 
 Relation = Literal["=", "!=", "<", ">"]
@@ -51,7 +51,7 @@ class Check:
 
 
 def _check(keys: Keys, **test: object) -> Check:
-    return Check(to_json(bounds(keys)) | test)
+    return Check(to_json(key_or_range(keys)) | test)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,9 +76,9 @@ class Op:
         return Op.put(key, json_value(value), ttl=ttl, lease=lease, keep_lifetime=keep_lifetime)
 
     @staticmethod
-    def delete(keys: Keys) -> "Op":
-        """Deletes a key or a range."""
-        return Op({"delete": to_json(key_or_range(keys))})
+    def delete(keys: Keys, *, all: bool = False) -> "Op":
+        """Deletes a key or a range. A range whose prefix or start is empty needs `all`."""
+        return Op({"delete": to_json(deleted_by(keys, all=all))})
 
     @staticmethod
     def increment(key: Data, by: int = 1) -> "Op":
@@ -124,7 +124,7 @@ def txn_request(
     """With a guard, the transaction is nested in one that checks the key of the lock."""
     if idempotency_key is not None and not re.fullmatch("[!-~]{1,255}", idempotency_key):
         raise ValueError("an idempotency key must have 1 to 255 visible ASCII characters")
-    if guard and not (hasattr(guard, "key") and hasattr(guard, "revision")):
+    if guard is not None and not (hasattr(guard, "key") and hasattr(guard, "revision")):
         raise TypeError(f"guard must be a Token, not {type(guard).__name__}: pass lock.token")
     body = {
         "compare": [_json_of("when", check, Check) for check in when],
@@ -134,7 +134,7 @@ def txn_request(
     writes = any("get" not in op for op in body["then"] + body["else"])
     key = (idempotency_key or uuid.uuid4().hex) if writes else None
     if guard:
-        body = {"compare": [Check.create_revision(guard.key, "=", guard.revision)._json], "then": [{"txn": body}]}
+        body = {"compare": [Check.create_revision(Key(guard.key), "=", guard.revision)._json], "then": [{"txn": body}]}
     return Request("POST", "/v1/txn", {}, body, key, is_key_named=idempotency_key is not None)
 
 

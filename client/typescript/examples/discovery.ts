@@ -5,25 +5,15 @@ import { Client, RaftkvError } from 'raftkv';
 
 const client = new Client({ timeoutMs: 30_000 });
 
-async function stayRegistered(key: string, address: string): Promise<void> {
-  await using lease = await client.lease({ ttlMs: 10_000 });
-  const changes = await client.watch(key, { signal: lease.signal });
-  const write = async () => {
-    await client.set(key, address, { lease: lease.id });
-    console.log(`registered ${address}`);
-  };
-  await write();
-  for await (const { events } of changes) {
-    if (events.some(event => !event.record)) await write();
-  }
-}
-
-async function register(service: string, address: string): Promise<never> {
+async function register(service: string, address: string): Promise<void> {
   for (;;) {
     try {
-      await stayRegistered(`service/${service}/${address}`, address);
+      // The registration lasts until the client is closed.
+      await client.register(`service/${service}/${address}`, address);
+      return console.log(`registered ${address}`);
     } catch (error) {
       if (!(error instanceof RaftkvError)) throw error;
+      // The instance may start before the cluster.
       console.log(`not registered: ${error.message}`);
       await setTimeout(1000);
     }

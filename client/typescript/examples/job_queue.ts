@@ -17,14 +17,14 @@ for await (const { records } of queue) {
   if (!job) continue;
   const claim = `${job.key}/claim`;
   const taken = await client.transact({
-    when: [Check.exists(job.key), Check.absent(claim)],
+    when: [Check.exists({ key: job.key }), Check.absent(claim)],
     then: [Op.put(claim, '', { ttlMs: 10_000 })],
     otherwise: [],
   });
   if (!taken.succeeded) continue;
   await client.transact({
     when: [Check.createRevision(claim, '=', taken.revision)],
-    then: [resultOf(job), Op.delete(job.key), Op.delete(claim)],
+    then: [resultOf(job), Op.delete({ key: job.key }), Op.delete(claim)],
     otherwise: [],
   });
 }

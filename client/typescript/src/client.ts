@@ -2,15 +2,16 @@
 
 import { randomUUID } from 'node:crypto';
 
-import { checkOptions, checkOptionsOfDelete, refuseMisplaced, refuseNonObjects, unknownNames } from './arguments.js';
+import { checkOptions, refuseNonObjects } from './arguments.js';
 import type { BranchJson, Integer, PageJson } from './documents.js';
 import { ConditionFailed, NotHeld } from './errors.js';
-import { below, bounds, boundsOfDelete, keyBytes, toKey, type Data, type Keys, type Range } from './keys.js';
+import { bounds, keyBytes, rangeOf, toKey, type Data, type Keys, type Range } from './keys.js';
 import { Lease } from './lease.js';
 import { leaderOf, Lock, type Leader } from './lock.js';
 import { Mirror } from './mirror.js';
 import type {
   CallOptions,
+  DeleteOptions,
   Guard,
   ListOptions,
   LockOptions,
@@ -21,6 +22,7 @@ import type {
 } from './options.js';
 import { Queues } from './queue.js';
 import { changeOf, KeyValue, serializable, type Change, type Listing } from './records.js';
+import { Registration } from './registration.js';
 import { duration, settingsOf, type ClientOptions } from './settings.js';
 import { Transport, type Query } from './transport.js';
 import { Check, jsonText, LIFETIME, Op, resultsOf, type Lifetime, type TxnResult } from './txn.js';
@@ -28,6 +30,7 @@ import { undo, type Undone, type UndoOptions } from './undo.js';
 import { Watch } from './watch.js';
 
 const PAGE_KEYS = 1000;
+const DEFAULT_TTL_MS = 10_000;
 
 // The names of the options in options.ts.
 const CALL = ['signal'];
@@ -36,10 +39,11 @@ const LIST = [...READ, 'limit', 'reverse', 'keysOnly'];
 const WRITE = [...CALL, 'ifRevision', 'guard'];
 const CAMPAIGN = [...CALL, 'ttlMs', 'timeoutMs'];
 
-/** A client of one cluster. It connects on demand. Only leases, watches and mirrors keep the program running. */
+/** A client of one cluster. It connects on demand. Only open objects, such as mirrors, keep the program running. */
 export class Client implements AsyncDisposable {
   readonly #transport: Transport;
   readonly #leases = new Set<Lease>();
+  readonly #registrations = new Set<Registration>();
   readonly #queues: Queues;
 
   constructor(options: ClientOptions = {}) {
@@ -47,9 +51,10 @@ export class Client implements AsyncDisposable {
     this.#queues = new Queues(this.#transport);
   }
 
-  /** Revokes the leases that are still held, and closes the connections. Open watches and mirrors then fail. */
+  /** Ends all registrations, leases and locks, and closes the connections. Open watches and mirrors then fail. */
   close(): Promise<void> {
-    return this.#transport.close(() => Promise.all([...this.#leases].map(lease => lease.revoke())));
+    const holders = [...this.#registrations, ...this.#leases];
+    return this.#transport.close(() => Promise.all(holders.map(holder => holder[Symbol.asyncDispose]())));
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -68,32 +73,23 @@ export class Client implements AsyncDisposable {
   }
 
   /** Returns the records of a range in the order of their keys. A failure never returns a part. */
-  list(range: Range, options?: ListOptions): Promise<Listing>;
-  /** @deprecated Write `{ prefix }` in the place of plain text. */
-  list(prefix: Keys, options?: ListOptions): Promise<Listing>;
-  async list(keys: Keys, options: ListOptions = {}): Promise<Listing> {
+  async list(range: Range | { key: Data }, options: ListOptions = {}): Promise<Listing> {
     checkOptions('list', options, LIST);
-    return this.#list(keys, options);
+    return this.#list(range, options);
   }
 
   /** Like `list`, with one page in memory at a time. All pages have one revision; a failure throws an error. */
-  scan(range: Range, options?: ListOptions): AsyncGenerator<KeyValue, void>;
-  /** @deprecated Write `{ prefix }` in the place of plain text. */
-  scan(prefix: Keys, options?: ListOptions): AsyncGenerator<KeyValue, void>;
-  async *scan(keys: Keys, options: ListOptions = {}): AsyncGenerator<KeyValue, void> {
+  async *scan(range: Range | { key: Data }, options: ListOptions = {}): AsyncGenerator<KeyValue, void> {
     checkOptions('scan', options, LIST);
-    for await (const page of this.#pages('/v1/kv', listQuery(keys, options), options)) {
+    for await (const page of this.#pages('/v1/kv', listQuery(range, options), options)) {
       for (const kv of page.kvs ?? []) yield new KeyValue(kv);
     }
   }
 
   /** Returns the number of keys in a range. */
-  count(range: Range, options?: CallOptions): Promise<number>;
-  /** @deprecated Write `{ prefix }` in the place of plain text. */
-  count(prefix: Keys, options?: CallOptions): Promise<number>;
-  async count(keys: Keys, options: CallOptions = {}): Promise<number> {
+  async count(range: Range | { key: Data }, options: CallOptions = {}): Promise<number> {
     checkOptions('count', options, CALL);
-    const [query, signal] = [{ ...listQuery(keys, {}), count_only: true }, options.signal];
+    const [query, signal] = [{ ...listQuery(range, {}), count_only: true }, options.signal];
     return (await this.#transport.call<PageJson>({ method: 'GET', path: '/v1/kv', query, signal })).count;
   }
 
@@ -118,9 +114,9 @@ export class Client implements AsyncDisposable {
   }
 
   /** Deletes a key or a range atomically, and returns the number of deleted keys. */
-  async delete(keys: Keys, options: WriteOptions = {}): Promise<number> {
-    checkOptionsOfDelete('delete', options, WRITE);
-    return (await this.#write(keys, Op.delete(keys), options)).results[0]!.count;
+  async delete(keys: Keys, options: DeleteOptions = {}): Promise<number> {
+    checkOptions('delete', options, [...WRITE, 'all']);
+    return (await this.#write(keys, Op.delete(keys, { all: options.all }), options)).results[0]!.count;
   }
 
   /** Adds to the decimal number in a key, and returns the sum. A missing key counts as 0. */
@@ -131,13 +127,9 @@ export class Client implements AsyncDisposable {
 
   /** Runs `then` atomically if all checks hold, and else `otherwise`. */
   async transact(transaction: Transaction, options: CallOptions = {}): Promise<TxnResult> {
-    const missing = (['guard', 'idempotencyKey'] as const).filter(name => transaction[name] === undefined);
-    refuseMisplaced('transact', options, missing, "make it a field of the transaction, beside 'then'");
+    checkOptions('a transaction', transaction, ['when', 'then', 'otherwise', 'guard', 'idempotencyKey']);
     checkOptions('transact', options, CALL);
-    const { when = [], then = [], otherwise, guard, idempotencyKey = randomUUID(), ...unknown } = transaction;
-    // A misspelt condition would otherwise make the write unconditional.
-    for (const name in unknown)
-      throw new TypeError(`a transaction has no field '${name}': use when, then and otherwise`);
+    const { when = [], then = [], otherwise, guard, idempotencyKey = randomUUID() } = transaction;
     if (!/^[!-~]{1,255}$/.test(idempotencyKey)) {
       throw new TypeError('an idempotency key must have 1 to 255 visible ASCII characters');
     }
@@ -146,7 +138,7 @@ export class Client implements AsyncDisposable {
     refuseNonObjects('when', txn.compare, "Check.value(key, '=', value)");
     refuseNonObjects('then and otherwise', [...txn.then, ...txn.else], 'Op.put(key, value)');
     const writes = [...txn.then, ...txn.else].some(op => !('get' in op.toJSON()));
-    const isHeld = guard && checkOf(guard);
+    const isHeld = guard === undefined ? undefined : checkOf(guard);
     const answer = await this.#transport.call<BranchJson & { revision: Integer }>({
       method: 'POST',
       path: '/v1/txn',
@@ -168,11 +160,8 @@ export class Client implements AsyncDisposable {
    * of that key. It is a dry run without `apply`. An undo that stops halfway throws `OutcomeUnknown`.
    */
   async undo(keys: Data | { key: Data } | { prefix: Data }, options: UndoOptions = {}): Promise<Undone> {
-    const known = [...CALL, 'toRevision', 'agoMs', 'untilRevision', 'apply', 'force'];
-    // Like a delete, an undo must not ignore a name that may have been meant to spare keys.
-    const [unknown] = unknownNames(options, known);
-    if (unknown !== undefined) throw new TypeError(`undo has no option '${unknown}'; it has ${known.join(', ')}`);
-    const fields = boundsOfDelete(keys);
+    checkOptions('undo', options, [...CALL, 'toRevision', 'agoMs', 'untilRevision', 'apply', 'force', 'all']);
+    const fields = bounds(keys);
     if (fields.from) throw new TypeError('an undo takes a key or { prefix }, not { from, to }');
     return undo(this.#transport, fields, options);
   }
@@ -188,18 +177,27 @@ export class Client implements AsyncDisposable {
   }
 
   /** Reads a range into memory, and keeps it up to date until it or the client is closed, or the signal aborts. */
-  mirror(range: Range | { key: Data }, options?: CallOptions): Promise<Mirror>;
-  /** @deprecated Write `{ prefix }` in the place of plain text. */
-  mirror(prefix: Keys, options?: CallOptions): Promise<Mirror>;
-  async mirror(keys: Keys, options: CallOptions = {}): Promise<Mirror> {
+  async mirror(range: Range | { key: Data }, options: CallOptions = {}): Promise<Mirror> {
     checkOptions('mirror', options, CALL);
-    return Mirror.open(this.#transport, below(keys), options.signal);
+    return Mirror.open(this.#transport, rangeOf(range), options.signal);
+  }
+
+  /**
+   * Sets a key, and keeps it alive until the registration or the client is closed. After a crash, the key expires
+   * within `ttlMs`, by default 10 s. It stays through an outage of the cluster, and is put back if it is deleted or
+   * expires. The client must be allowed to read and to write it. The signal ends only the first write.
+   */
+  async register(key: Data, value: Data, options: CallOptions & { ttlMs?: number } = {}): Promise<Registration> {
+    checkOptions('register', options, [...CALL, 'ttlMs']);
+    const { ttlMs = DEFAULT_TTL_MS, signal } = options;
+    const entry = { key, value, ttlMs: duration('ttlMs', ttlMs) };
+    return Registration.open(this.#transport, this.#registrations, entry, signal);
   }
 
   /** Grants a lease and renews it. The default time to live is 10 s. The signal ends only the grant. */
   async lease(options: CallOptions & { ttlMs?: number } = {}): Promise<Lease> {
     checkOptions('lease', options, [...CALL, 'ttlMs']);
-    const { ttlMs = 10_000, signal } = options;
+    const { ttlMs = DEFAULT_TTL_MS, signal } = options;
     const lease = await Lease.grant(this.#transport, duration('ttlMs', ttlMs), signal);
     this.#leases.add(lease);
     // `close` must wait for a revocation that has begun.
@@ -273,7 +271,7 @@ export class Client implements AsyncDisposable {
 
   #write(keys: Keys, op: Op, { ifRevision, guard, signal }: WriteOptions): Promise<TxnResult> {
     const when = ifRevision === undefined ? [] : [Check.modRevision(keys, '=', ifRevision)];
-    return this.transact({ when, then: [op], guard }, { signal });
+    return this.transact({ when, then: [op], ...(guard !== undefined && { guard }) }, { signal });
   }
 
   async *#pages(path: string, range: Query, { limit = Infinity, signal }: ListOptions): AsyncGenerator<PageJson> {
@@ -290,7 +288,7 @@ export class Client implements AsyncDisposable {
 
 function listQuery(keys: Keys, { reverse, keysOnly, revision, agoMs, stale }: ListOptions): Query {
   const ago = agoMs === undefined ? undefined : `${Math.round(agoMs)}ms`;
-  const { key, ...fields } = below(keys);
+  const { key, ...fields } = rangeOf(keys);
   // A listing has no parameter for one key.
   const range = key ? { from: key, to: Buffer.concat([key, Buffer.of(0)]) } : fields;
   return { ...range, reverse, keys_only: keysOnly, revision, ago, consistency: stale ? 'stale' : undefined };

@@ -2,7 +2,7 @@
 
 export { Client } from './client.js';
 export type { ClientOptions } from './settings.js';
-export type { CallOptions, ListOptions, ReadOptions, WriteOptions } from './options.js';
+export type { CallOptions, DeleteOptions, ListOptions, ReadOptions, WriteOptions } from './options.js';
 export type { Logger } from './log.js';
 export type { Guard, LockOptions, Transaction, WatchOptions } from './options.js';
 export type { Data, Keys, Range } from './keys.js';
@@ -11,6 +11,7 @@ export { Check, Op, type Lifetime, type OpResult, type Relation, type TxnResult 
 export type { UndoAction, Undone, UndoOptions } from './undo.js';
 export type { Watch } from './watch.js';
 export type { Mirror, View } from './mirror.js';
+export type { Registration } from './registration.js';
 export type { Lease } from './lease.js';
 export type { Leader, Lock } from './lock.js';
 export { RaftkvError, Unavailable, OutcomeUnknown, Refused, AccessDenied, Compacted } from './errors.js';

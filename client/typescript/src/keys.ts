@@ -1,9 +1,9 @@
 // Keys, values and ranges, and their form in requests and answers.
 
 import { isUtf8 } from 'node:buffer';
-import { types } from 'node:util';
+import { inspect, types } from 'node:util';
 
-import { checkOptions, unknownNames, warnOnce } from './arguments.js';
+import { checkOptions } from './arguments.js';
 
 /** A key or a value. Text is stored as UTF-8. */
 export type Data = string | Uint8Array;
@@ -18,12 +18,6 @@ export type Fields = Record<string, Buffer>;
 
 const ESCAPED_BYTE = /([\udc80-\udcff])/u;
 const SLASH = 0x2f;
-
-const FORMS = 'use { prefix }, { from, to } or { key }';
-const PREFIX = "plain text as a prefix is deprecated: write { prefix: 'app/' } in list, scan, count and mirror";
-const ONE_KEY =
-  "plain text that ends in '/' means one key in watch, delete and transactions: " +
-  "write { prefix: 'app/' } for the keys below it, or { key: 'app/' }";
 
 export function toBytes(data: Data): Buffer {
   if (types.isUint8Array(data)) return Buffer.from(data.buffer, data.byteOffset, data.byteLength);
@@ -57,11 +51,11 @@ export function keyBytes(key: Data): Buffer {
   return bytes;
 }
 
-/** Returns the parameters or fields that select the keys. Text is one key. */
+/** Returns the parameters or fields that select the keys. Text is one key, unless it looks like a prefix. */
 export function bounds(keys: Keys): Fields {
   if (isData(keys)) {
     const key = keyBytes(keys);
-    if (key.at(-1) === SLASH) warnOnce(ONE_KEY, 'DeprecationWarning');
+    if (key.at(-1) === SLASH) throw ambiguous(key);
     return { key };
   }
   checkOptions('a range', keys, fieldsOf(keys));
@@ -70,25 +64,45 @@ export function bounds(keys: Keys): Fields {
   return { key: keyBytes(keys.key) };
 }
 
-/** Like `bounds`, but refuses each unknown field: if it was meant as a limit, the delete would remove too much. */
-export function boundsOfDelete(keys: Keys): Fields {
-  const [name] = isData(keys) ? [] : unknownNames(keys, fieldsOf(keys));
-  if (name !== undefined) throw new TypeError(`the range of this delete cannot have '${name}': ${FORMS}`);
+/** Like `bounds`, for the calls that read a range. */
+export function rangeOf(keys: Keys): Fields {
+  if (isData(keys)) throw ambiguous(keys);
   return bounds(keys);
 }
 
-/** Like `bounds`, for the calls in which 0.6 took text for a prefix. */
-export function below(keys: Keys): Fields {
-  if (!isData(keys)) return bounds(keys);
-  warnOnce(PREFIX, 'DeprecationWarning');
-  return bounds({ prefix: keys });
+function ambiguous(text: Data): TypeError {
+  const key = inspect(toKey(text));
+  const forms = `{ prefix: ${key} } for all keys that begin with it, or { key: ${key} } for one key`;
+  return new TypeError(`${key} is ambiguous: write ${forms}`);
+}
+
+/** Refuses to change a range with an empty start, which is what an unset variable leaves behind. */
+export function checkStart({ prefix, from }: Fields, all: boolean | undefined): void {
+  if ((prefix ?? from)?.length !== 0 || all === true) return;
+  throw new TypeError(
+    'the prefix or the start of the range is empty, which selects all keys, or all up to the end of the range; ' +
+      'nothing was changed. If you mean that, pass the option { all: true }',
+  );
+}
+
+/** Like `bounds`, for a delete. */
+export function boundsOfDelete(keys: Keys, all: boolean | undefined): Fields {
+  const fields = bounds(keys);
+  if (fields.from && !fields.to && Object.hasOwn(keys as object, 'to')) {
+    throw new TypeError("'to' is undefined, so the delete would have no end: give a key, or leave it out");
+  }
+  checkStart(fields, all);
+  const { prefix, ...rest } = fields;
+  // No key is empty, so these are the same keys. Unlike the field `all`, this form is known to nodes of each version.
+  return (prefix ?? rest.from)?.length === 0 ? { ...rest, from: Buffer.of(0) } : fields;
 }
 
 function fieldsOf(keys: object): string[] {
   if ('prefix' in keys) return ['prefix'];
   if ('from' in keys) return ['from', 'to'];
   if ('key' in keys) return ['key'];
-  throw new TypeError(`an object with the fields [${Object.keys(keys).join(', ')}] is no range: ${FORMS}`);
+  const names = Object.keys(keys).join(', ');
+  throw new TypeError(`an object with the fields [${names}] is no range: use { prefix }, { from, to } or { key }`);
 }
 
 export function toJson(fields: Fields): Record<string, string> {

@@ -40,25 +40,8 @@ export class Lease implements AsyncDisposable {
 
   /** @internal */
   static async grant(transport: Transport, ttlMs: number, signal: AbortSignal | undefined): Promise<Lease> {
-    const deadline = performance.now() + transport.timeoutMs;
-    const request: Request = { method: 'POST', path: '/v1/leases', body: { ttl_seconds: ttlMs / 1000 }, signal };
-    for (let leftMs = transport.timeoutMs; leftMs > 0; leftMs = deadline - performance.now()) {
-      try {
-        const attempts = attemptsFor(transport, ttlMs, leftMs);
-        const { id } = await transport.call<{ id: string }>({ ...request, idempotencyKey: randomUUID() }, attempts);
-        // Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
-        let renewed = attempts.first!;
-        if (renewed.ageMs > ttlMs / 3) renewed = await renew(transport, id, ttlMs, transport.timeoutMs, signal);
-        return new Lease(transport, id, ttlMs, renewed);
-      } catch (error) {
-        signal?.throwIfAborted();
-        // A lease whose id is unknown has no keys, and expires.
-        if (error instanceof OutcomeUnknown)
-          throw new Unavailable(`no lease was granted: ${messageOf(error.cause)}`, error.code);
-        if (!(error instanceof Refused) || error.code !== 'lease_not_found') throw error;
-      }
-    }
-    throw new NotHeld(`each lease has expired before its first renewal: use a longer time to live than ${ttlMs} ms`);
+    const { id, renewed } = await requestLease(transport, ttlMs, signal);
+    return new Lease(transport, id, ttlMs, renewed);
   }
 
   /** Whether the lease is known to exist. This turns false before the cluster lets the lease expire. */
@@ -74,9 +57,7 @@ export class Lease implements AsyncDisposable {
 
   /** Ends the lease, which deletes its keys. If no node can be reached, the lease expires instead. */
   async revoke(): Promise<void> {
-    const attempts = attemptsFor(this.#transport, this.#ttlMs, Math.min(this.#ttlMs, this.#transport.timeoutMs));
-    const request: Request = { method: 'DELETE', path: `/v1/leases/${this.id}` };
-    this.#revocation ??= this.#transport.upkeep(request, attempts).catch(() => undefined);
+    this.#revocation ??= revoke(this.#transport, this.id, this.#ttlMs);
     this.#loss.abort(new NotHeld('the lease is no longer held: it was released'));
     await this.#revocation;
   }
@@ -112,8 +93,51 @@ function attemptsFor(transport: Transport, ttlMs: number, timeoutMs: number): At
   return new Attempts(transport, timeoutMs, Math.min(ATTEMPT_MS, ttlMs / 5), 3);
 }
 
-/** Returns the time at which the successful request was sent. */
-async function renew(transport: Transport, id: string, ttlMs: number, timeoutMs: number, signal?: AbortSignal) {
+/**
+ * Grants a lease. `renewed` is a time before the cluster started to count its time to live.
+ * @internal
+ */
+export async function requestLease(transport: Transport, ttlMs: number, signal: AbortSignal | undefined) {
+  const deadline = performance.now() + transport.timeoutMs;
+  const request: Request = { method: 'POST', path: '/v1/leases', body: { ttl_seconds: ttlMs / 1000 }, signal };
+  for (let leftMs = transport.timeoutMs; leftMs > 0; leftMs = deadline - performance.now()) {
+    try {
+      const attempts = attemptsFor(transport, ttlMs, leftMs);
+      const { id } = await transport.call<{ id: string }>({ ...request, idempotencyKey: randomUUID() }, attempts);
+      // Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
+      let renewed = attempts.first!;
+      if (renewed.ageMs > ttlMs / 3) renewed = await renew(transport, id, ttlMs, transport.timeoutMs, signal);
+      return { id, renewed };
+    } catch (error) {
+      signal?.throwIfAborted();
+      // A lease whose id is unknown has no keys, and expires.
+      if (error instanceof OutcomeUnknown)
+        throw new Unavailable(`no lease was granted: ${messageOf(error.cause)}`, error.code);
+      if (!isLeaseGone(error)) throw error;
+    }
+  }
+  throw new NotHeld(`each lease has expired before its first renewal: use a longer time to live than ${ttlMs} ms`);
+}
+
+/** @internal */
+export function isLeaseGone(error: unknown): boolean {
+  return error instanceof Refused && error.code === 'lease_not_found';
+}
+
+/**
+ * Ignores errors, because without renewals the lease ends in any case.
+ * @internal
+ */
+export async function revoke(transport: Transport, id: string, ttlMs: number): Promise<void> {
+  const attempts = attemptsFor(transport, ttlMs, Math.min(ttlMs, transport.timeoutMs));
+  await transport.upkeep({ method: 'DELETE', path: `/v1/leases/${id}` }, attempts).catch(() => undefined);
+}
+
+/**
+ * Returns the time at which the successful request was sent.
+ * @internal
+ */
+export async function renew(transport: Transport, id: string, ttlMs: number, timeoutMs: number, signal?: AbortSignal) {
   const attempts = attemptsFor(transport, ttlMs, timeoutMs).forRenewal(ttlMs);
   await transport.upkeep({ method: 'POST', path: `/v1/leases/${id}/renew`, signal }, attempts);
   return attempts.latest;

@@ -8,7 +8,7 @@ export interface Logger {
   debug(message: string): void;
   /** Something that had a warning works again, or a renewed certificate is in use. */
   info(message: string): void;
-  /** A lease is lost, a mirror is refused or asked for a key outside of it, or background work keeps failing. */
+  /** A lease is lost, a mirror is refused, or background work keeps failing. */
   warn(message: string): void;
 }
 

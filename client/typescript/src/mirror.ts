@@ -47,7 +47,7 @@ export class Mirror implements AsyncIterable<View>, Disposable {
     signal: AbortSignal | undefined,
     timeoutMs = transport.timeoutMs,
   ): Promise<Mirror> {
-    const mirror = new Mirror(new Ending(signal, transport.closed), new Bounds(query, transport.log));
+    const mirror = new Mirror(new Ending(signal, transport.closed), new Bounds(query));
     const following = mirror.#follow(transport, { ...query, snapshot: true }, timeoutMs);
     following.catch((error: unknown) => mirror.#ending.abort(error));
     await mirror.#waitBeyond(0);
@@ -56,7 +56,7 @@ export class Mirror implements AsyncIterable<View>, Disposable {
 
   /**
    * Returns the record of a key, without a request. Throws if the mirror is closed or refused. The key includes the
-   * prefix. A key outside of the range is always missing, and the first such read is logged.
+   * prefix. A key outside of the range throws a `TypeError`.
    */
   get(key: Data): KeyValue | undefined {
     this.#check();

@@ -28,10 +28,15 @@ export interface ListOptions extends ReadOptions {
 }
 
 export interface WriteOptions extends CallOptions {
-  /** The write throws `ConditionFailed` unless this is the key's `modRevision`. 0 requires a missing key. */
+  /** The write throws `ConditionFailed` unless this is the key's `modRevision`. 0n requires a missing key. */
   ifRevision?: bigint;
   /** The write throws `NotHeld` unless the lock of this token is still held. */
   guard?: Guard;
+}
+
+export interface DeleteOptions extends WriteOptions {
+  /** Confirms a range whose prefix or start is empty. */
+  all?: boolean;
 }
 
 export interface Transaction {

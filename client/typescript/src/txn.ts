@@ -1,6 +1,6 @@
 // The conditions, operations and results of transactions.
 
-import { checkOptions, checkOptionsOfDelete, refuseConditions } from './arguments.js';
+import { checkOptionsOfOp } from './arguments.js';
 import type { BranchJson } from './documents.js';
 import { bounds, boundsOfDelete, keyBytes, toBytes, toJson, type Data, type Keys } from './keys.js';
 import { KeyValue, serializable } from './records.js';
@@ -71,8 +71,7 @@ export class Op {
 
   /** Sets a key. */
   static put(key: Data, value: Data, options: Lifetime = {}): Op {
-    refuseConditions('Op.put', options);
-    checkOptions('Op.put', options, LIFETIME);
+    checkOptionsOfOp('Op.put', options, LIFETIME);
     const { ttlMs, lease, keepLifetime } = options;
     const lifetime = {
       ttl_seconds: ttlMs === undefined ? undefined : ttlMs / 1000,
@@ -87,26 +86,25 @@ export class Op {
     return Op.put(key, jsonText(value), options);
   }
 
-  /** Deletes a key or a range. */
+  /** Deletes a key or a range. A range whose prefix or start is empty needs `all`. */
   static delete(keys: Keys): Op;
-  static delete(keys: Keys, surplus?: unknown): Op {
-    refuseConditions('Op.delete', optionsIn(surplus));
-    checkOptionsOfDelete('Op.delete', optionsIn(surplus), []);
-    return new Op({ delete: toJson(boundsOfDelete(keys)) });
+  static delete(keys: Keys, options: { all?: boolean }): Op;
+  static delete(keys: Keys, argument?: unknown): Op {
+    const options: { all?: boolean } = optionsIn(argument);
+    checkOptionsOfOp('Op.delete', options, ['all']);
+    return new Op({ delete: toJson(boundsOfDelete(keys, options.all)) });
   }
 
   /** Adds to the decimal number in a key. A missing key counts as 0. */
   static increment(key: Data, by?: bigint | number): Op;
   static increment(key: Data, by: bigint | number = 1, surplus?: unknown): Op {
-    refuseConditions('Op.increment', { ...optionsIn(by), ...optionsIn(surplus) });
-    checkOptions('Op.increment', optionsIn(surplus), []);
+    checkOptionsOfOp('Op.increment', { ...optionsIn(by), ...optionsIn(surplus) }, []);
     return new Op({ increment: { ...toJson({ key: keyBytes(key) }), by } });
   }
 
   /** Reads a key or a range, with the changes of earlier operations. */
   static get(keys: Keys, options: { limit?: number } = {}): Op {
-    refuseConditions('Op.get', options);
-    checkOptions('Op.get', options, ['limit']);
+    checkOptionsOfOp('Op.get', options, ['limit']);
     return new Op({ get: { ...toJson(bounds(keys)), limit: options.limit } });
   }
 

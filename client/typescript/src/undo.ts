@@ -2,7 +2,7 @@
 
 import type { Integer, PageJson } from './documents.js';
 import { messageOf, OutcomeUnknown, RaftkvError, Refused } from './errors.js';
-import { fromJson, toJson, toKey, type Fields } from './keys.js';
+import { checkStart, fromJson, toJson, toKey, type Fields } from './keys.js';
 import type { CallOptions } from './options.js';
 import { serializable } from './records.js';
 import type { Request, Transport } from './transport.js';
@@ -18,6 +18,8 @@ export interface UndoOptions extends CallOptions {
   apply?: boolean;
   /** Also overwrites the keys that have changed after `untilRevision`. */
   force?: boolean;
+  /** Confirms an empty prefix. Only a dry run works without that. */
+  all?: boolean;
 }
 
 /** What an undo does with a key. `none` needs no change, and the last three are reasons to skip the key. */
@@ -42,8 +44,10 @@ interface UndoneJson {
 
 export async function undo(transport: Transport, fields: Fields, options: UndoOptions): Promise<Undone> {
   const { apply = false, force, signal } = options;
+  if (apply) checkStart(fields, options.all);
+  const all = apply && fields.prefix?.length === 0 ? true : undefined;
   const [toRevision, untilRevision] = await revisionsOf(transport, fields, options);
-  const undoing = { ...toJson(fields), to_revision: toRevision, until_revision: untilRevision, apply, force };
+  const undoing = { ...toJson(fields), to_revision: toRevision, until_revision: untilRevision, apply, force, all };
   const request: Request = { method: 'POST', path: '/v1/undo', isRepeatableWrite: apply, signal };
   const actions = new Map<string, UndoAction>();
   for (let cursor: string | undefined; ;) {

@@ -81,7 +81,7 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
         case "set":
             return str(await call(target.set, key, data(given.pop("value")), **given))
         case "delete":
-            return await call(target.delete, Prefix(prefix) if prefix else key, **given)
+            return await call(target.delete, key or Prefix(prefix), **given)
         case "increment":
             return str(await call(target.increment, key, **given))
         case "claim":
@@ -89,7 +89,7 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
             done = await call(target.transact, when=[Check.absent(key)], then=then, otherwise=[Op.get(key)])
             return [done.succeeded, pairs([record for result in done.results for record in result.records])]
         case "undo":
-            undone = await call(target.undo, Prefix(prefix) if prefix else key, **given)
+            undone = await call(target.undo, key or Prefix(prefix), **given)
             return [undone.actions, str(undone.until_revision)]
         case "watch":
             await enter(id, target.watch(Prefix(prefix), **given))
@@ -106,6 +106,8 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
             return target.age
         case "view":
             return {key: record.text for key, record in (await advance(on)).items()}
+        case "register":
+            handles[id] = blocks[id] = await call(target.register, key, **given)
         case "lease":
             return (await enter(id, target.lease(**given))).id
         case "lock" | "campaign":

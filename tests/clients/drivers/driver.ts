@@ -23,6 +23,7 @@ interface Command {
   to_revision?: string;
   until_revision?: string;
   ago?: number;
+  all?: boolean;
   apply?: boolean;
   force?: boolean;
   by?: string;
@@ -65,7 +66,9 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
   const [key, value] = [data(command.key), data(command.value)];
   const [ttlMs, timeoutMs, revision] = [ms(command.ttl), ms(command.timeout), integer(command.revision)];
   const guard = command.guard && { key: command.guard[0], revision: BigInt(command.guard[1]) };
-  const write = { guard, ifRevision: integer(command.if_revision), signal };
+  const ifRevision = integer(command.if_revision);
+  const write = { signal, ...(guard && { guard }), ...(ifRevision !== undefined && { ifRevision }) };
+  const keys = command.key === undefined ? { prefix } : key;
   const keep = (handle: unknown) => void handles.set(id, handle);
   switch (command.op) {
     case 'connect': {
@@ -102,7 +105,7 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
     case 'set':
       return String(await client.set(key, value, { ...write, lease, ttlMs }));
     case 'delete':
-      return client.delete(prefix ? { prefix } : key, write);
+      return client.delete(keys, { ...write, all: command.all });
     case 'increment':
       return String(await client.increment(key, integer(command.by), write));
     case 'claim': {
@@ -113,7 +116,7 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
     case 'undo': {
       const [toRevision, untilRevision] = [integer(command.to_revision), integer(command.until_revision)];
       const options = { toRevision, untilRevision, agoMs: ms(command.ago), apply: command.apply, force: command.force };
-      const undone = await client.undo(prefix ? { prefix } : key, options);
+      const undone = await client.undo(keys, { ...options, all: command.all });
       return [Object.fromEntries(undone.actions), String(undone.untilRevision)];
     }
     case 'watch': {
@@ -133,6 +136,8 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       return (mirrors.get(on)?.ageMs ?? NaN) / 1000;
     case 'view':
       return Object.fromEntries([...(await advance<View>()).records].map(([key, record]) => [key, record.text]));
+    case 'register':
+      return keep(await client.register(key, value, { ttlMs }));
     case 'lease': {
       const granted = await client.lease({ ttlMs });
       keep(granted);

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { createRequire } from 'node:module';
 import process from 'node:process';
 import { after, test } from 'node:test';
-import { Client, Op } from 'raftkv';
+import { Check, Client, Op } from 'raftkv';
 
 const client = new Client({ timeoutMs: 90_000 });
 const ttlMs = 600_000;
@@ -34,20 +34,26 @@ test('an unknown field does not widen a delete', async () => {
   for (const key of '159') await client.set(prefix + key, '');
   // No other test has keys in this range, whichever bound is ignored.
   const ranges = [{ prefix, to: `${prefix}5` }, { prefix, limit: 1 }, { prefix, key: `${prefix}1` }];
-  for (const range of ranges) await assert.rejects(client.delete(range), /cannot have '(to|limit|key)'/);
-  await assert.rejects(client.delete({ prefix }, { end: `${prefix}5` }), /only its first argument/);
-  assert.throws(() => Op.delete({ from: `${prefix}1`, end: `${prefix}5` }), /cannot have 'end'/);
+  for (const range of ranges) await assert.rejects(client.delete(range), /no option '(to|limit|key)'/);
+  await assert.rejects(client.delete({ prefix }, { end: `${prefix}5` }), /no option 'end'/);
+  assert.throws(() => Op.delete({ from: `${prefix}1`, end: `${prefix}5` }), /no option 'end'/);
+  assert.throws(() => Op.delete({ from: `${prefix}1`, to: undefined }), /'to' is undefined/);
+  assert.throws(() => Op.delete({ from: '', to: prefix }), /all: true/);
   assert.throws(() => Op.delete({ prefx: prefix }), /\[prefx\] is no range/);
   assert.equal(await client.count({ prefix }), 3);
 });
 
-test('a misspelt option is refused', async () => {
+test('an unknown option is refused, with the list of the known ones', async () => {
   const key = `${newPrefix()}a`;
   const signal = globalThis.AbortSignal.abort();
   const cases = [
     [() => new Client({ hosts: 'http://localhost:1' }), 'endpoints'],
     [() => new Client({ endpoint: 'http://localhost:1' }), 'endpoints'],
     [() => new Client({ token_file: 'token' }), 'tokenFile'],
+    [() => client.set(key, '', { ifAbsent: true }), 'ifRevision'],
+    [() => client.set(key, '', 5), 'ttlMs'],
+    [() => client.register(key, '', { ttl: 1 }), 'ttlMs'],
+    [() => client.delete(key, { dryRun: true }), 'all'],
     [() => client.set(key, '', { ttl: 1 }), 'ttlMs'],
     [() => client.set(key, '', { if_revision: 0 }), 'ifRevision'],
     [() => client.set(key, '', { leaseId: '1' }), 'lease'],
@@ -67,9 +73,9 @@ test('a misspelt option is refused', async () => {
     [() => client.campaign(key, '', { ttl: 1, signal }), 'ttlMs'],
   ];
   for (const [call, meant] of cases) {
-    await assert.rejects(async () => call(), { name: 'TypeError', message: new RegExp(`did you mean '${meant}'`) });
+    await assert.rejects(async () => call(), { name: 'TypeError', message: new RegExp(`its options are .*${meant}`) });
   }
-  await assert.rejects(client.transact({ then: [Op.put(key, '')] }, { guard: {} }), /a field of the transaction/);
+  await assert.rejects(client.transact({ then: [Op.put(key, '')] }, { guard: {} }), /no option 'guard'/);
   assert.equal(await client.get(key), undefined);
 });
 
@@ -83,40 +89,30 @@ test('an operation refuses a condition', () => {
     options => Op.get('a', options),
   ];
   for (const op of ops) {
-    for (const name of ['guard', 'gaurd', 'token']) {
-      assert.throws(() => op({ [name]: {} }), { name: 'TypeError', message: /'guard' of the transaction/ });
+    for (const name of ['guard', 'ifRevision', 'when']) {
+      assert.throws(() => op({ [name]: undefined }), { name: 'TypeError', message: /belong to the transaction/ });
     }
-    for (const name of ['ifRevision', 'if_revision', 'ifRevison', 'when']) {
-      assert.throws(() => op({ [name]: 0n }), { name: 'TypeError', message: /'when' of the transaction/ });
-    }
+    assert.throws(() => op({ dryRun: true }), { name: 'TypeError', message: /no option 'dryRun'/ });
   }
+  // `map` passes an index, which is no option.
+  assert.equal(['a', 'b'].map(Op.delete).length, 2);
 });
 
-test('each operation reports an unknown option', async () => {
-  const warnings = await warningsOf(() => {
-    Op.increment('a', 1, { ttlMs, guard: undefined });
-    // `map` passes an index, which is no option.
-    ['a', 'b'].map(Op.delete);
-  });
-  assert.match(warnings.join('\n'), /^Warning: raftkv: Op.increment has no option 'ttlMs'.*$/);
-  assert.throws(() => Op.delete('a', { dryRun: true }), { name: 'TypeError', message: /no option 'dryRun'/ });
-});
-
-test('a delete with an unknown option deletes nothing', async () => {
-  const prefix = newPrefix();
-  await client.set(`${prefix}a`, '');
-  await assert.rejects(client.delete({ prefix }, { dryRun: true }), { name: 'TypeError', message: /'dryRun'/ });
-  assert.equal(await client.count({ prefix }), 1);
-});
-
-test('a delete only warns of the options of a put', async () => {
-  const [key, shared] = [`${newPrefix()}a`, { ttlMs }];
-  await client.set(key, '', shared);
-  const warnings = await warningsOf(async () => {
-    assert.equal(await client.delete(key, shared), 1);
-    Op.delete(key, shared);
-  });
-  assert.match(warnings.join('\n'), /: delete has no option 'ttlMs'.*\n.*: Op.delete has no option 'ttlMs'/);
+test('a condition without a value is refused', async () => {
+  const key = `${newPrefix()}a`;
+  await client.set(key, '1');
+  for (const missing of [undefined, null]) {
+    const calls = [
+      () => client.set(key, '2', { ifRevision: missing }),
+      () => client.setJson(key, 2, { guard: missing }),
+      () => client.delete(key, { ifRevision: missing }),
+      () => client.increment(key, 1, { guard: missing }),
+      () => client.transact({ guard: missing, then: [Op.delete(key)] }),
+      () => client.transact({ when: missing, then: [Op.delete(key)] }),
+    ];
+    for (const call of calls) await assert.rejects(call, { name: 'TypeError', message: /would have no condition/ });
+  }
+  assert.equal((await client.get(key, { revision: undefined })).text, '1');
 });
 
 test('a promise is not stored as JSON', async () => {
@@ -128,30 +124,19 @@ test('a promise is not stored as JSON', async () => {
   assert.equal(await client.get(key), undefined);
 });
 
-test('any other unknown option gets one warning', async () => {
-  const key = `${newPrefix()}a`;
-  const warnings = await warningsOf(async () => {
-    for (const value of 'ab') await client.set(key, value, { comment: 'x', ttlMs, ttl: undefined });
-    await client.set(key, 'c', 5);
-  });
-  assert.equal(warnings.length, 2);
-  assert.match(warnings[0], /set has no option 'comment'/);
-  assert.match(warnings[1], /as an object, not as a number/);
-});
-
-test('only the ambiguous forms of keys are deprecated', async () => {
+test('ambiguous text is refused with both spellings', async () => {
   const prefix = newPrefix();
-  const explicit = await warningsOf(async () => {
-    await client.set(prefix, '', { ifRevision: 0n });
-    await client.set(`${prefix}a`, '');
-    assert.equal((await client.get(prefix)).key, prefix);
-    assert.deepEqual([await client.delete({ key: prefix }), await client.count({ prefix })], [1, 1]);
-    await (await client.lock(prefix, { ttlMs })).release();
-    await client.leader(prefix);
-  });
-  assert.deepEqual(explicit, []);
-  assert.match((await warningsOf(() => client.list(prefix))).join(), /^DeprecationWarning.*as a prefix/);
-  assert.match((await warningsOf(() => client.delete(prefix))).join(), /^DeprecationWarning.*means one key/);
+  await client.set(prefix, '', { ifRevision: 0n });
+  await client.set(`${prefix}a`, '');
+  const ranges = [k => client.list(k), k => client.scan(k).next(), k => client.count(k), k => client.mirror(k)];
+  const others = [k => client.delete(k), k => client.watch(k), k => client.undo(k), Op.get, Op.delete, Check.absent];
+  for (const [calls, text] of [[ranges, `${prefix}a`], [others, prefix]]) {
+    const message = new RegExp(`{ prefix: '${text}' }.*{ key: '${text}' }`);
+    for (const call of calls) await assert.rejects(async () => call(text), { name: 'TypeError', message });
+  }
+  assert.equal((await client.get(prefix)).key, prefix);
+  assert.deepEqual([await client.delete({ key: prefix }), await client.count({ prefix })], [1, 1]);
+  await (await client.lock(prefix, { ttlMs })).release();
 });
 
 test('all results survive JSON.stringify', async () => {
@@ -231,22 +216,22 @@ test('a logger of the program gets the failed attempts', async () => {
   assert.throws(() => new Client({ logger: () => undefined }), /must have the methods/);
 });
 
-test('a mirror warns once of a key outside of its range', async () => {
-  const [prefix, lines] = [newPrefix(), []];
-  const logger = { debug() { /* unused */ }, info() { /* unused */ }, warn: line => lines.push(line) };
-  const own = new Client({ logger, timeoutMs: 90_000 });
-  await own.setJson(`${prefix}checkout`, false);
-  const flags = await own.mirror({ prefix });
-  const part = await own.mirror({ from: `${prefix}a`, to: `${prefix}d` });
-  assert.deepEqual([flags.get(`${prefix}absent`), part.get(`${prefix}b`), lines], [undefined, undefined, []]);
-  assert.deepEqual([flags.getJson('checkout'), flags.get('checkout')], [undefined, undefined]);
-  assert.equal(part.view().records.has(`${prefix}d`), false);
-  assert.deepEqual(flags.view().records, new Map([[`${prefix}checkout`, flags.get(`${prefix}checkout`)]]));
-  await own.close();
-  assert.deepEqual(lines.map(line => line.split('; ')[1]), [
-    `pass the full key, such as '${prefix}checkout'`,
-    `pass a full key of the range that begins at '${prefix}a'`,
-  ]);
+test('a view refuses a key outside of its range', async () => {
+  const prefix = newPrefix();
+  await client.set(`${prefix}c`, '');
+  const part = await client.mirror({ from: `${prefix}a`, to: `${prefix}d` });
+  const { records } = part.view();
+  assert.equal(records.has(`${prefix}b`), false);
+  const error = { name: 'TypeError', message: new RegExp(`the range that begins at '${prefix}a'`) };
+  for (const read of [records.get, records.has]) assert.throws(() => read(`${prefix}d`), error);
+  assert.deepEqual(records, new Map([[`${prefix}c`, part.get(`${prefix}c`)]]));
+});
+
+test('a registration ends with its client', async () => {
+  const [key, other] = [`${newPrefix()}a`, new Client({ timeoutMs: 90_000 })];
+  await other.register(key, '', { ttlMs });
+  await other.close();
+  assert.equal(await client.get(key), undefined);
 });
 
 test('many calls can share the signal of a lock', async () => {

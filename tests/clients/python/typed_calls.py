@@ -36,7 +36,10 @@ def blocking() -> None:
         assert_type(lock.token, Token)
         assert_type(leadership.wait_lost(), bool)
 
+    client.register("a", "1").close()
+
     client.sett("a", "1")  # type: ignore[attr-defined]
+    client.list("a")  # type: ignore[arg-type]
     client.set("a", 1)  # type: ignore[arg-type]
     client.set("a", "1", ttl_ms=1)  # type: ignore[call-arg]
     client.get("a", revision="1")  # type: ignore[arg-type]
@@ -71,7 +74,10 @@ async def with_asyncio() -> None:
         assert_type(lock.token, Token)
         assert_type(await leadership.wait_lost(), bool)
 
+    await (await client.register("a", "1")).close()
+
     await client.sett("a", "1")  # type: ignore[attr-defined]
+    await client.list("a")  # type: ignore[arg-type]
     await client.set("a", 1)  # type: ignore[arg-type]
     await client.set("a", "1", ttl_ms=1)  # type: ignore[call-arg]
     await client.get("a", revision="1")  # type: ignore[arg-type]

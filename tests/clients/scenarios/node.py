@@ -50,17 +50,6 @@ async def a_bundler_gets_es_modules(t: Trial) -> None:
     assert await output_of(*command, cwd=APPLICATION) == "false Op\n"
 
 
-@Scenario(("typescript",))
-async def a_typescript_program_for_0_6_keeps_working(t: Trial) -> None:
-    command = ["node", "--no-warnings", APPLICATION / "build/released-0.6.js", t.prefix]
-    program = await start(*command, variables={"KVCTL_ENDPOINTS": ",".join(t.cluster.urls)})
-    assert program.stdout
-    assert await program.stdout.readline() == b"5433\n"
-    program.terminate()
-    assert await program.wait() == 0
-    assert list(await t.read()) == ["other", "port", "seat"]
-
-
 @Scenario(("typescript",), is_host=True)
 async def express_runs_under_jest(t: Trial) -> None:
     project = express_project(t)
@@ -93,8 +82,11 @@ async def express_follows_its_settings_and_ends_at_sigterm(t: Trial) -> None:
     await t.call("POST", "/set", {"key": "config/sales", "value": "closed"})
     await until(lambda: answers(403))
     assert await status("GET", "/readyz") == 200
+    instances = f"/v1/kv?prefix=service/seats/localhost:{address['port']}"
+    assert (await t.call("GET", instances))["kvs"]
     service.terminate()
     assert await service.wait() == 0
+    assert not (await t.call("GET", instances))["kvs"]
 
 
 @Scenario(("typescript", "rust"))

@@ -42,8 +42,7 @@ asyncio.run(main())"""
 @Scenario(ONCE)
 async def a_decorating_lock_protects_a_generator_below_another_decorator(t: Trial) -> None:
     source = """
-import contextlib, functools, logging
-logging.basicConfig(format="%(message).34s")
+import contextlib, functools
 def is_held():
     return client.leader(P + "job") is not None
 def hidden(function):
@@ -76,11 +75,16 @@ async def main():
             print(items, await asyncio.gather(enter(section), enter(section)))
 asyncio.run(main())
 
-# Nothing says that this function is a generator, so its caller may take the lock while it iterates.
-returning = lock(lambda: generator())
-print(list(returning()), list(returning()))"""
-    warning, unprotected = "the block that decorates <lambda> ", "[False] [False]"
-    expected = ["True thrown True", "True True [True] True", *["[True] [True, True]"] * 2, warning, unprotected]
+# Nothing says that these functions leave their work to their results.
+async def returning():
+    return generator()
+calls = [lock(lambda: generator()), lock(lambda: contextlib.contextmanager(generator)())]
+for call in [*calls, lambda: asyncio.run(lock(returning)())]:
+    try:
+        call()
+    except TypeError as error:
+        print("would not cover" in str(error), is_held())"""
+    expected = ["True thrown True", "True True [True] True", *["[True] [True, True]"] * 2, *["True False"] * 3]
     await prints(t, source, *expected)
 
 

@@ -1,4 +1,4 @@
-"""The Python library in whole programs: threads, forks, finalizers, tests and the interface of 0.6."""
+"""The Python library in whole programs: threads, forks, finalizers and tests."""
 
 import asyncio
 import os
@@ -160,12 +160,13 @@ asyncio.run(main())"""
 async def a_wrong_guard_or_condition_names_its_cure(t: Trial) -> None:
     source = """
 with client.lock(P + "lock", ttl=3600) as lock:
-    for mistake, cure in [({"guard": lock}, "lock.token"), ({"when": [False]}, "Check.value")]:
+    guards = [({"guard": wrong}, "lock.token") for wrong in (lock, "")]
+    for mistake, cure in [*guards, ({"when": [False]}, "Check.value")]:
         try:
             client.transact(then=[raftkv.Op.put(P + "a", "")], **mistake)
         except TypeError as error:
             print(cure in str(error))"""
-    await prints(t, source, "True", "True")
+    await prints(t, source, "True", "True", "True")
     assert await t.read() == {}
 
 
@@ -196,20 +197,19 @@ with client.lock(P + "lock", ttl=3600) as lock:
 
 
 @Scenario(ONCE)
-async def ambiguous_text_gets_a_warning_at_the_callers_line(t: Trial) -> None:
+async def ambiguous_text_is_refused_with_both_spellings(t: Trial) -> None:
     source = """
-import warnings
-async def count():
-    async with raftkv.AsyncClient(timeout=90) as other:
-        return await other.count(P)
-client.set(P + "a", "")
-calls = [lambda: len(client.list(P).records), lambda: asyncio.run(count()), lambda: client.delete(P)]
-calls += [lambda: client.watch(P) and 0, lambda: client.delete(raftkv.Range(P, P + "\\0")), lambda: client.count(below)]
-for call in calls:
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        print(call(), *[(each.filename, f"Prefix({P!r})" in str(each.message)) for each in caught])"""
-    warned = " ('<string>', True)"
-    await prints(t, source, "1" + warned, "1" + warned, "0" + warned, "0" + warned, "0", "1")
+client.set(P, "", if_revision=0), client.set(P + "a", "")
+ranges = [client.list, client.count, client.mirror, lambda keys: list(client.scan(keys))]
+others = [client.delete, client.watch, client.undo, raftkv.Op.get, raftkv.Op.delete, raftkv.Check.absent]
+for call, text in [(call, P + "a") for call in ranges] + [(call, P) for call in others]:
+    try:
+        call(text)
+    except (TypeError, ValueError) as error:
+        print(f"Prefix({text!r})" in str(error) and f"Key({text!r})" in str(error))
+print(client.count(raftkv.Key(P)), client.delete(raftkv.Key(P), if_revision=client.get(P).mod_revision))"""
+    await prints(t, source, *["True"] * 10, "1 1")
+    assert await t.read() == {"a": ""}
 
 
 @Scenario(ONCE)
@@ -227,11 +227,6 @@ for call in (lambda: client.get_json(P + "text"), lambda: client.set_json(P + "n
         print(P + "text" in str(error))"""
     await prints(t, source, "True", "True", "True", "False")
     assert (await t.read())["a"] == f'{{"größe":[{2**70},null]}}'
-
-
-@Scenario(ONCE)
-async def a_program_for_0_6_still_runs(t: Trial) -> None:
-    assert await output_of(t, "-Wignore::DeprecationWarning", HERE / "python/written_for_0_6.py") == ["done"]
 
 
 @Scenario(ONCE)
@@ -273,17 +268,28 @@ sys.stdin.read()"""
 
 
 @Scenario(ONCE)
-async def a_mirror_warns_once_of_a_key_outside_of_its_range(t: Trial) -> None:
+async def a_view_refuses_a_key_outside_of_its_range(t: Trial) -> None:
     source = """
-client.set_json(P + "checkout", False)
-with client.mirror(below) as flags, client.mirror(raftkv.Range(P + "a", P + "d")) as part:
-    print(flags.get(P + "absent"), part.get(P + "b"))
-    print(flags.get_json("checkout", True), flags.get("checkout"))
-    print(P + "d" in part.view())"""
-    always = "is outside of the mirror's range, so it is always missing; pass"
-    first = f"the key 'checkout' {always} the full key, such as '{t.key('checkout')}'"
-    second = f"the key '{t.key('d')}' {always} a full key of the range that begins at '{t.key('a')}'"
-    await prints(t, source, "None None", first, "True None", second, "False")
+with client.mirror(raftkv.Range(P + "a", P + "d")) as part:
+    view = part.view()
+    for read in (part.get_json, view.get, view.__contains__):
+        try:
+            print(read(P + "b"), read(P + "d"))
+        except ValueError as error:
+            print(read(P + "b") or str(error).partition(": ")[2])"""
+    await prints(t, source, *[f"pass a full key of the range that begins at '{t.key('a')}'"] * 3)
+
+
+@Scenario(ONCE)
+async def a_registration_stays_with_its_process_and_ends_with_it(t: Trial) -> None:
+    source = """
+client.register(P + "a", "here", ttl=3600)
+if os.fork() == 0:
+    client.close()
+    sys.exit()
+print(os.wait()[1], client.count(below))"""
+    await prints(t, source, "0 1")
+    assert await t.read() == {}
 
 
 @Scenario(ONCE, cluster="single", tries=3, is_alone=True)

@@ -1,8 +1,12 @@
-"""Mirrors whose permission is taken away."""
+"""Calls that the libraries refuse, and mirrors whose permission is taken away."""
+
+import asyncio
 
 from cluster import until
-from remote import Failed
-from trial import Scenario, Trial
+from remote import Call, Failed, fails
+from trial import OVER_HTTP, Scenario, Trial
+
+store_is_free = asyncio.Lock()
 
 
 @Scenario(cluster="roles")
@@ -29,3 +33,32 @@ async def a_refused_mirror_fails_until_its_permission_is_back(t: Trial) -> None:
     await kvctl("set", t.key("a"), "new")
     await kvctl("role", "grant", role, "read", "--prefix", t.prefix)
     await until(lambda: reads("new"))
+
+
+async def is_refused(t: Trial, call: Call, advice: str) -> None:
+    error = await fails(call, "Refused" if t.language == "rust" else "Invalid")
+    assert advice in error.message, error
+
+
+@Scenario()
+async def a_mirror_refuses_a_key_outside_of_its_range(t: Trial) -> None:
+    await t.write({"port": "1"})
+    await (mirror := (await t.connect()).mirror(prefix=t.prefix))
+    assert await mirror.mirrored(key=t.key("absent")) is None
+    await is_refused(t, mirror.mirrored(key="port"), t.key("port"))
+
+
+@Scenario(cluster="emptied")
+async def an_empty_prefix_changes_nothing_without_all(t: Trial) -> None:
+    client = await t.connect()
+    async with store_is_free:
+        await t.write({"a": ""})
+        await is_refused(t, client.delete(prefix=""), "If you mean that")
+        assert await t.read() == {"a": ""}
+        full = await t.write({"b": ""})
+        assert await client.delete(prefix="", all=True) >= 2
+        assert await t.read() == {}
+        if t.language in OVER_HTTP:
+            await is_refused(t, client.undo(prefix="", to_revision=str(full), apply=True), "If you mean that")
+            await client.undo(prefix="", to_revision=str(full), apply=True, all=True)
+            assert await t.read() == {"a": "", "b": ""}

@@ -7,7 +7,20 @@ from typing import Any, Self
 
 from .._errors import Closed, ConditionFailed, NotHeld
 from .._http import Query, Request
-from .._keys import Data, Json, Keys, Prefix, below, bounds, json_value, key_or_range, to_bytes
+from .._keys import (
+    Data,
+    Json,
+    Key,
+    Keys,
+    Prefix,
+    Selection,
+    bounds,
+    check_start,
+    json_value,
+    key_or_range,
+    range_of,
+    to_bytes,
+)
 from .._queue import leader_of, prefix_of
 from .._records import Change, Leader, Listing, Record, Token, Undone, change_of, record_of
 from .._settings import Settings, endpoints_of, login_of, positive_seconds, tls_of
@@ -18,6 +31,7 @@ from .block import AsyncBlock
 from .lease import AsyncLease, grant
 from .lock import AsyncLock, acquire
 from .mirror import AsyncMirror, open_mirror
+from .registration import AsyncRegistration, open_registration
 from .transport import AsyncTransport
 from .undo import revisions_of, run_undo
 from .watch import AsyncWatch, open_watch
@@ -68,7 +82,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Ends all leases, locks, watches and mirrors, and closes the connections."""
+        """Ends all registrations, leases, locks, watches and mirrors, and closes the connections."""
         self._is_closed = True
         if transport := self._transports.get(os.getpid()):
             await transport.close()
@@ -80,8 +94,7 @@ class AsyncClient:
 
         `revision` or `ago` selects a past state. `stale` accepts the state of one node, which can be old.
         """
-        start = bounds(to_bytes(key))["key"]
-        query = {"from": start, "to": start + b"\0"} | _state(revision, ago, stale)
+        query = range_of(Key(key)) | _state(revision, ago, stale)
         kvs = (await self._read("/v1/kv", query))["kvs"]
         return record_of(kvs[0]) if kvs else None
 
@@ -92,7 +105,7 @@ class AsyncClient:
 
     async def list(
         self,
-        prefix: Keys,
+        prefix: Selection,
         *,
         limit: int | None = None,
         reverse: bool = False,
@@ -102,22 +115,22 @@ class AsyncClient:
         stale: bool = False,
     ) -> Listing:
         """Returns the records of a `Prefix` or `Range` in the order of their keys. A failure returns no part."""
-        query = below(prefix) | {"reverse": reverse, "keys_only": keys_only} | _state(revision, ago, stale)
+        query = range_of(prefix) | {"reverse": reverse, "keys_only": keys_only} | _state(revision, ago, stale)
         pages = [page async for page in self._transport().pages("/v1/kv", "kvs", query, limit)]
         return Listing([record_of(kv) for page in pages for kv in page["kvs"]], pages[0]["revision"])
 
     async def scan(
-        self, prefix: Keys, *, keys_only: bool = False, revision: int | None = None, ago: float | None = None
+        self, prefix: Selection, *, keys_only: bool = False, revision: int | None = None, ago: float | None = None
     ) -> AsyncGenerator[Record, None]:
         """Like `list`, with one page in memory at a time. All pages have one revision; a failure raises an error."""
-        query = below(prefix) | {"keys_only": keys_only} | _state(revision, ago, False)
+        query = range_of(prefix) | {"keys_only": keys_only} | _state(revision, ago, False)
         async for page in self._transport().pages("/v1/kv", "kvs", query):
             for kv in page["kvs"]:
                 yield record_of(kv)
 
-    async def count(self, prefix: Keys) -> int:
+    async def count(self, prefix: Selection) -> int:
         """Returns the number of keys in a `Prefix` or `Range`."""
-        return int((await self._read("/v1/kv", below(prefix) | {"count_only": True}))["count"])
+        return int((await self._read("/v1/kv", range_of(prefix) | {"count_only": True}))["count"])
 
     async def history(self, key: Data, *, limit: int | None = None) -> AsyncGenerator[Change, None]:
         """Yields the changes of a key that history still has, newest first."""
@@ -143,7 +156,7 @@ class AsyncClient:
         `guard` raises `NotHeld` unless the lock of this token is still held.
         """
         put = Op.put(key, value, ttl=ttl, lease=lease, keep_lifetime=keep_lifetime)
-        return (await self.transact(when=_unchanged(key, if_revision), then=[put], guard=guard)).revision
+        return (await self.transact(when=_unchanged(Key(key), if_revision), then=[put], guard=guard)).revision
 
     async def set_json(
         self,
@@ -162,9 +175,14 @@ class AsyncClient:
             key, text, ttl=ttl, lease=lease, keep_lifetime=keep_lifetime, if_revision=if_revision, guard=guard
         )
 
-    async def delete(self, keys: Keys, *, if_revision: int | None = None, guard: Token | None = None) -> int:
-        """Deletes a key, a `Prefix` or a `Range` atomically, and returns the number of deleted keys."""
-        done = await self.transact(when=_unchanged(keys, if_revision), then=[Op.delete(keys)], guard=guard)
+    async def delete(
+        self, keys: Keys, *, all: bool = False, if_revision: int | None = None, guard: Token | None = None
+    ) -> int:
+        """Deletes a key, a `Prefix` or a `Range` atomically, and returns the number of deleted keys.
+
+        A range whose prefix or start is empty needs `all`.
+        """
+        done = await self.transact(when=_unchanged(keys, if_revision), then=[Op.delete(keys, all=all)], guard=guard)
         return done.results[0].count
 
     async def increment(self, key: Data, by: int = 1, *, guard: Token | None = None) -> int:
@@ -204,21 +222,26 @@ class AsyncClient:
         until_revision: int | None = None,
         apply: bool = False,
         force: bool = False,
+        all: bool = False,
     ) -> Undone:
         """Puts a key or a `Prefix` back to its state at `to_revision` or `ago`. It is a dry run without `apply`.
 
         With only a key, it takes back the last change of that key. Keys that have changed again after `until_revision`
         are skipped, unless the call has `force`. An undo that stops halfway raises `OutcomeUnknown`. A `Range`
-        must cover exactly one key.
+        must cover exactly one key. To apply the undo of an empty prefix, pass `all`.
         """
         fields, transport = key_or_range(keys), self._transport()
         if "from" in fields:
             if fields.get("to") != fields["from"] + b"\0":
                 raise TypeError("an undo takes a key or a Prefix, not a Range of several keys")
             fields = {"key": fields["from"]}
+        if apply:
+            check_start(fields, all=all)
         start = {"from_revision": to_revision, "ago": _state(None, ago, False)["ago"]}
         to, until = await revisions_of(transport, fields, start, until_revision)
         options = {"to_revision": to, "until_revision": until, "apply": apply, "force": force}
+        if apply and fields.get("prefix") == b"":
+            options["all"] = True
         return await run_undo(transport, fields, options)
 
     def watch(self, keys: Keys, *, start_revision: int | None = None, snapshot: bool = False) -> AsyncBlock[AsyncWatch]:
@@ -230,13 +253,23 @@ class AsyncClient:
         query = key_or_range(keys) | {"start_revision": start_revision, "snapshot": snapshot}
         return AsyncBlock(lambda: open_watch(self._transport(), query))
 
-    def mirror(self, prefix: Keys) -> runtime.Opening[AsyncMirror]:
+    def mirror(self, prefix: Selection) -> runtime.Opening[AsyncMirror]:
         """Reads a `Prefix` or `Range` into memory, and keeps the copy up to date until it or the client is closed.
 
         Used as a context manager, the mirror is closed at the end of the block.
         """
-        query = below(prefix)
+        query = range_of(prefix)
         return runtime.opening(lambda: open_mirror(self._transport, query))
+
+    def register(self, key: Data, value: Data, *, ttl: float = 10) -> runtime.Opening[AsyncRegistration]:
+        """Sets a key, and keeps it alive until the registration or the client is closed.
+
+        After a crash, the key expires within `ttl`. It stays through an outage of the cluster, and is put back if it is
+        deleted or expires. The client must be allowed to read and to write it. Used as a context manager, the
+        registration is closed at the end of the block.
+        """
+        positive_seconds("ttl", ttl)
+        return runtime.opening(lambda: open_registration(self._transport(), key, value, ttl))
 
     def lease(self, ttl: float = 10) -> AsyncBlock[AsyncLease]:
         """Grants a lease and renews it. The end of the block revokes it, which deletes its keys."""

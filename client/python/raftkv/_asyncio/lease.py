@@ -62,7 +62,7 @@ class AsyncLease:
                 if not self.held:
                     break
                 attempts = self._transport.attempts(self._remaining()).for_renewal(self._ttl).persistent()
-                renewed = await _renew(self._transport, self.id, attempts)
+                renewed = await renew(self._transport, self.id, attempts)
                 if not self.held:
                     break
                 self._renewed = renewed
@@ -91,16 +91,10 @@ class AsyncLease:
 
     async def _revoke(self) -> None:
         """If the client is closed meanwhile, that sends a second revocation instead of waiting for this one."""
-        transport = self._transport
-        timeout = min(self._ttl, transport.settings.timeout, transport.closing_deadline - time.monotonic())
         try:
-            # Without renewals the lease ends in any case.
-            with suppress(Error):
-                if timeout > 0:
-                    request = Request("DELETE", f"/v1/leases/{self.id}")
-                    await transport.call_for_lease(request, transport.attempts(timeout).for_lease(self._ttl))
+            await revoke(self._transport, self.id, self._ttl)
             self._is_revoked = True
-            transport.resources.discard(self)
+            self._transport.resources.discard(self)
         finally:
             self._when_gone()
         for task in self._tasks:
@@ -108,7 +102,7 @@ class AsyncLease:
 
 
 async def grant(transport: AsyncTransport, ttl: float) -> AsyncLease:
-    id, begun = await _request_lease(transport, ttl)
+    id, begun = await request_lease(transport, ttl)
     lease = AsyncLease(transport, id, ttl, begun)
     try:
         transport.adopt(lease)
@@ -118,7 +112,7 @@ async def grant(transport: AsyncTransport, ttl: float) -> AsyncLease:
     return lease
 
 
-async def _request_lease(transport: AsyncTransport, ttl: float) -> tuple[str, Moment]:
+async def request_lease(transport: AsyncTransport, ttl: float) -> tuple[str, Moment]:
     deadline = time.monotonic() + transport.settings.timeout
     while (timeout := deadline - time.monotonic()) > 0:
         begun = Moment()
@@ -127,7 +121,7 @@ async def _request_lease(transport: AsyncTransport, ttl: float) -> tuple[str, Mo
             id = (await transport.call(request, transport.attempts(timeout).for_lease(ttl)))["id"]
             # Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
             if begun.elapsed() > ttl / 3:
-                begun = await _renew(transport, id, transport.attempts(transport.settings.timeout).for_renewal(ttl))
+                begun = await renew(transport, id, transport.attempts(transport.settings.timeout).for_renewal(ttl))
             return id, begun
         except OutcomeUnknown as error:
             # A lease whose id is unknown has no keys, and expires.
@@ -138,7 +132,16 @@ async def _request_lease(transport: AsyncTransport, ttl: float) -> tuple[str, Mo
     raise NotHeld(f"each lease has expired before its first renewal: use a longer time to live than {ttl} s")
 
 
-async def _renew(transport: AsyncTransport, id: str, attempts: Attempts) -> Moment:
+async def renew(transport: AsyncTransport, id: str, attempts: Attempts) -> Moment:
     """Returns a time just before the successful request was sent."""
     _, begun = await transport.call_for_lease(Request("POST", f"/v1/leases/{id}/renew"), attempts)
     return begun
+
+
+async def revoke(transport: AsyncTransport, id: str, ttl: float) -> None:
+    """Ignores errors, because without renewals the lease ends in any case."""
+    timeout = min(ttl, transport.settings.timeout, transport.closing_deadline - time.monotonic())
+    if timeout > 0:
+        with suppress(Error):
+            request = Request("DELETE", f"/v1/leases/{id}")
+            await transport.call_for_lease(request, transport.attempts(timeout).for_lease(ttl))

@@ -63,7 +63,7 @@ class Lease:
                 if not self.held:
                     break
                 attempts = self._transport.attempts(self._remaining()).for_renewal(self._ttl).persistent()
-                renewed = _renew(self._transport, self.id, attempts)
+                renewed = renew(self._transport, self.id, attempts)
                 if not self.held:
                     break
                 self._renewed = renewed
@@ -92,16 +92,10 @@ class Lease:
 
     def _revoke(self) -> None:
         """If the client is closed meanwhile, that sends a second revocation instead of waiting for this one."""
-        transport = self._transport
-        timeout = min(self._ttl, transport.settings.timeout, transport.closing_deadline - time.monotonic())
         try:
-            # Without renewals the lease ends in any case.
-            with suppress(Error):
-                if timeout > 0:
-                    request = Request("DELETE", f"/v1/leases/{self.id}")
-                    transport.call_for_lease(request, transport.attempts(timeout).for_lease(self._ttl))
+            revoke(self._transport, self.id, self._ttl)
             self._is_revoked = True
-            transport.resources.discard(self)
+            self._transport.resources.discard(self)
         finally:
             self._when_gone()
         for task in self._tasks:
@@ -109,7 +103,7 @@ class Lease:
 
 
 def grant(transport: Transport, ttl: float) -> Lease:
-    id, begun = _request_lease(transport, ttl)
+    id, begun = request_lease(transport, ttl)
     lease = Lease(transport, id, ttl, begun)
     try:
         transport.adopt(lease)
@@ -119,7 +113,7 @@ def grant(transport: Transport, ttl: float) -> Lease:
     return lease
 
 
-def _request_lease(transport: Transport, ttl: float) -> tuple[str, Moment]:
+def request_lease(transport: Transport, ttl: float) -> tuple[str, Moment]:
     deadline = time.monotonic() + transport.settings.timeout
     while (timeout := deadline - time.monotonic()) > 0:
         begun = Moment()
@@ -128,7 +122,7 @@ def _request_lease(transport: Transport, ttl: float) -> tuple[str, Moment]:
             id = (transport.call(request, transport.attempts(timeout).for_lease(ttl)))["id"]
             # Any attempt can have granted the lease. After a slow grant, only a renewal tells how long it lasts.
             if begun.elapsed() > ttl / 3:
-                begun = _renew(transport, id, transport.attempts(transport.settings.timeout).for_renewal(ttl))
+                begun = renew(transport, id, transport.attempts(transport.settings.timeout).for_renewal(ttl))
             return id, begun
         except OutcomeUnknown as error:
             # A lease whose id is unknown has no keys, and expires.
@@ -139,7 +133,16 @@ def _request_lease(transport: Transport, ttl: float) -> tuple[str, Moment]:
     raise NotHeld(f"each lease has expired before its first renewal: use a longer time to live than {ttl} s")
 
 
-def _renew(transport: Transport, id: str, attempts: Attempts) -> Moment:
+def renew(transport: Transport, id: str, attempts: Attempts) -> Moment:
     """Returns a time just before the successful request was sent."""
     _, begun = transport.call_for_lease(Request("POST", f"/v1/leases/{id}/renew"), attempts)
     return begun
+
+
+def revoke(transport: Transport, id: str, ttl: float) -> None:
+    """Ignores errors, because without renewals the lease ends in any case."""
+    timeout = min(ttl, transport.settings.timeout, transport.closing_deadline - time.monotonic())
+    if timeout > 0:
+        with suppress(Error):
+            request = Request("DELETE", f"/v1/leases/{id}")
+            transport.call_for_lease(request, transport.attempts(timeout).for_lease(ttl))

@@ -56,14 +56,14 @@ class Mirror:
     def get(self, key: Data) -> Record | None:
         """Returns the record of a key, without a request.
 
-        The key includes the prefix. A key outside of the range is always missing, and the first such read is logged.
+        The key includes the prefix. A key outside of the range raises `ValueError`.
         """
         key = to_key(key)
         with self._live_transport().mutex:
             self._check()
             record = self._records.get(key)
         if not record:
-            self._bounds.note_missing(key)
+            self._bounds.check(key)
         return record
 
     def get_json(self, key: Data, default: Any = None) -> Any:
