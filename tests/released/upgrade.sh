@@ -2,11 +2,11 @@
 # Upgrades a cluster of a release to this source tree, one node at a time and under load. Then goes back, upgrades again,
 # and raises the cluster version. The checks are in tests/tests/system/upgrade.
 #
-#   upgrade.sh [COMMIT]   373b7b6 for version 0.7 (default), 9ef964f for 0.6, 45f4f0d for 0.5, 9ee599e for 0.4, 1c00d3f for 0.3,
-#                         5f48e0e for 0.2, or 57e2480 for 0.1
+#   upgrade.sh [COMMIT]   b0553e4 for version 0.8 (default), 373b7b6 for 0.7, 9ef964f for 0.6, 45f4f0d for 0.5, 9ee599e for 0.4,
+#                         1c00d3f for 0.3, 5f48e0e for 0.2, or 57e2480 for 0.1
 #   RELEASED_BINARIES     directory with the programs of that commit (default: built once by build.sh)
 set -euo pipefail
-commit="${1:-373b7b6}"
+commit="${1:-b0553e4}"
 released="${RELEASED_BINARIES:-$("$(dirname "$0")/build.sh" "$commit")}"
 RELEASED_BINARIES="$(realpath "$released")"
 export RELEASED_BINARIES

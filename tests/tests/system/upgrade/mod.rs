@@ -51,8 +51,10 @@ fn released_cluster_version() -> ClusterVersion {
         ClusterVersion::V4
     } else if version.ends_with(b" 0.6.0\n") {
         ClusterVersion::V5
-    } else {
+    } else if version.ends_with(b" 0.7.0\n") {
         ClusterVersion::V6
+    } else {
+        ClusterVersion::V7
     }
 }
 

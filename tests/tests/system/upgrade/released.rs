@@ -17,7 +17,7 @@ use tempfile::TempDir;
 use crate::backup::login_key::{forge, is_valid, log_in, stored};
 
 /// The commits whose formats are released.
-const RELEASED: [&str; 7] = [
+const RELEASED: [&str; 8] = [
     FIRST,
     WITH_AUTHORS,
     WITH_USERS,
@@ -25,6 +25,7 @@ const RELEASED: [&str; 7] = [
     WITH_QUOTAS,
     WITH_BOUNDS,
     WITH_DISK_STATES,
+    WITH_SAFE_RETRIES,
 ];
 
 const FIRST: &str = "57e2480";
@@ -46,6 +47,9 @@ const WITH_BOUNDS: &str = "9ef964f";
 
 /// The first release with cluster version 6.
 const WITH_DISK_STATES: &str = "373b7b6";
+
+/// The first release with cluster version 7.
+const WITH_SAFE_RETRIES: &str = "b0553e4";
 
 const READY_SECONDS: u64 = 60;
 
@@ -163,6 +167,7 @@ fn cluster_version(node: &Node) -> Value {
 /// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
 fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
     let version = match commit {
+        WITH_SAFE_RETRIES => ClusterVersion::V7,
         WITH_DISK_STATES => ClusterVersion::V6,
         WITH_BOUNDS => ClusterVersion::V5,
         WITH_QUOTAS => ClusterVersion::V4,
@@ -242,7 +247,7 @@ fn data_directories_of_released_versions_open_whole() {
         before_and_after_the_raise(commit, released.serve("node"), |node| {
             assert_same_state(node, &released);
             // From cluster version 5 on, that receipt belongs to a name of the access file. Another test has one of a user.
-            if ![WITH_BOUNDS, WITH_DISK_STATES].contains(&commit) {
+            if ![WITH_BOUNDS, WITH_DISK_STATES, WITH_SAFE_RETRIES].contains(&commit) {
                 assert_same_receipt(node, &released);
             }
             if commit != FIRST {
@@ -318,7 +323,7 @@ fn an_encrypted_backup_of_a_released_version_is_restored_with_its_rate_limit() {
 
 #[test]
 fn quotas_and_receipts_of_a_released_version_keep_their_owner() {
-    [WITH_QUOTAS, WITH_BOUNDS, WITH_DISK_STATES]
+    [WITH_QUOTAS, WITH_BOUNDS, WITH_DISK_STATES, WITH_SAFE_RETRIES]
         .into_iter()
         .for_each(assert_same_owners);
 }
@@ -353,7 +358,7 @@ fn assert_same_owners(commit: &str) {
 
 #[test]
 fn a_continuous_backup_of_a_released_version_is_restored_at_each_revision() {
-    for commit in [WITH_QUOTAS, WITH_BOUNDS, WITH_DISK_STATES] {
+    for commit in [WITH_QUOTAS, WITH_BOUNDS, WITH_DISK_STATES, WITH_SAFE_RETRIES] {
         restore_each_revision(&Released::unpack(commit));
     }
 }
