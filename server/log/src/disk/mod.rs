@@ -124,6 +124,10 @@ pub trait DiskFile: Send + Sync + 'static {
     fn shrink(&self, length: u64) -> io::Result<()>;
     /// Makes everything written to this file durable, and its length (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
+    /// Fails if the file has been deleted. Writes and syncs of such a file succeed, but it ends with the process.
+    fn check_exists(&self) -> io::Result<()> {
+        Ok(())
+    }
     /// Writes like [`DiskFile::write_all_at`], for data that is written once and seldom read. If the system
     /// supports it, bytes of an [`AlignedBuffer`] that begin and end at a multiple of 512 go to the disk
     /// without a copy in the page cache. They are nevertheless not durable before [`DiskFile::sync_data`],

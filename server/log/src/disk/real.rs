@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -421,6 +421,16 @@ impl DiskFile for RealFile {
         Operation::Sync.run(|| {
             crash::call()?;
             self.file.sync_data()
+        })
+    }
+
+    fn check_exists(&self) -> io::Result<()> {
+        Operation::Sync.run(|| match self.file.metadata()?.nlink() {
+            0 => Err(io::Error::other(
+                "the file was deleted while this node was running, so no write to it would last. Stop a node before you \
+                 delete its files",
+            )),
+            _ => Ok(()),
         })
     }
 

@@ -385,7 +385,9 @@ impl<D: Disk> Log<D> {
         planted!("X10_log_sync_skipped" => { self.synced = written; return Ok(()) });
         let synced = self.active.file.sync_data();
         planted!("X22_failed_sync_retried" if synced.is_err() => let synced = self.active.file.sync_data());
-        synced.map_err(io_error("syncing", &self.active.name))?;
+        synced
+            .and_then(|()| self.active.file.check_exists())
+            .map_err(io_error("syncing", &self.active.name))?;
         if let Some(made) = self.made.as_ref().filter(|_| self.last_content > self.synced) {
             made::note_end(made, self.active.number, self.last_content)?;
         }

@@ -156,6 +156,28 @@ fn the_state_of_another_cluster_counts_as_damage() {
 }
 
 #[test]
+fn a_node_acknowledges_no_write_after_its_files_were_deleted() {
+    let mut cluster = started(1);
+    write_round(&cluster, 0);
+    for entry in fs::read_dir(cluster.data_directory(0)).expect("it exists") {
+        let path = entry.expect("a file").path();
+        // The node can rename a file meanwhile.
+        let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
+    }
+    let answer = cluster.node(0).http().set("lost", "1");
+    assert!(
+        answer.as_ref().map_or(true, |answer| answer.status != 200),
+        "{answer:?}"
+    );
+    assert_ne!(cluster.node_mut(0).wait_for_exit(), Exit::Code(0));
+    let message = cluster.node(0).output_tail();
+    assert!(
+        message.contains("was deleted while this node was running"),
+        "{message}"
+    );
+}
+
+#[test]
 fn a_node_stops_when_its_volume_arrives_late() {
     let mut cluster = started(1);
     let (data, volume) = (cluster.data_directory(0), cluster.directory().join("volume"));
