@@ -1,5 +1,6 @@
 //! `kvctl member set`, which changes one member at a time until the voters are those of a list.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,6 +13,12 @@ use crate::outcome::{Exit, Trouble};
 
 /// Pause after a round that has changed nothing.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// Default time after which the command gives up.
+const WAIT: Duration = Duration::from_secs(300);
+
+/// Default time after which it gives up if a listed node cannot be added. Its name is probably mistyped.
+const WAIT_FOR_NEW_NODE: Duration = Duration::from_secs(15);
 
 /// Add, promote and remove members until exactly these nodes are the voters
 ///
@@ -27,9 +34,9 @@ pub(crate) struct SetMembers {
     /// Add and promote no node, and end as soon as no unlisted member is left
     #[arg(long)]
     remove_only: bool,
-    /// Time after which the command gives up, with exit code 5
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "5m")]
-    wait: Duration,
+    /// Time after which the command gives up, with exit code 5. Default: 5m, or 15s if a listed node cannot be added
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    wait: Option<Duration>,
 }
 
 #[derive(Debug, Error)]
@@ -54,22 +61,36 @@ enum Round {
     Done(Vec<Member>),
     Changed,
     Blocked(String),
+    /// The cluster has refused all changes, among them the admission of a listed node.
+    NotAdded(String),
 }
 
 impl SetMembers {
     /// Returns the resulting members. Each new obstacle is printed to standard error.
     pub(super) async fn run(&self, client: &Client) -> Result<Vec<Member>, Trouble> {
+        if BTreeSet::from_iter(&self.names).len() < self.names.len() {
+            return Err(Trouble::Usage(
+                "the list has a name twice, perhaps in place of another; nothing was changed",
+            ));
+        }
         let (start, mut reported) = (Instant::now(), String::new());
+        let mut not_added_since = None;
         loop {
-            let obstacle = match self.round(client).await {
+            let round = self.round(client).await;
+            not_added_since =
+                matches!(round, Ok(Round::NotAdded(_))).then(|| not_added_since.unwrap_or_else(Instant::now));
+            let obstacle = match round {
                 Ok(Round::Done(members)) => return Ok(members),
                 Ok(Round::Changed) => continue,
-                Ok(Round::Blocked(obstacle)) => obstacle,
+                Ok(Round::Blocked(obstacle) | Round::NotAdded(obstacle)) => obstacle,
                 Err(error) if is_permanent(&error) => return Err(error.into()),
                 Err(error) => error.to_string(),
             };
-            if start.elapsed() >= self.wait {
-                let after = self.wait;
+            let (since, after) = match (self.wait, not_added_since) {
+                (None, Some(since)) => (since, WAIT_FOR_NEW_NODE),
+                (wait, _) => (start, wait.unwrap_or(WAIT)),
+            };
+            if since.elapsed() >= after {
                 return Err(Trouble::Specific {
                     error: Box::new(Incomplete { after, obstacle }),
                     exit: Exit::OutcomeUnknown,
@@ -93,6 +114,9 @@ impl SetMembers {
                 return Ok(Round::Blocked(obstacle));
             }
         };
+        let adds = changes
+            .iter()
+            .any(|change| matches!(change, MemberCommand::Add { .. }));
         let mut refusals = Vec::new();
         for change in changes {
             match client.change_members(change).await {
@@ -104,7 +128,12 @@ impl SetMembers {
             }
         }
         refusals.dedup();
-        Ok(Round::Blocked(refusals.join("; ")))
+        let obstacle = refusals.join("; ");
+        Ok(if adds {
+            Round::NotAdded(obstacle)
+        } else {
+            Round::Blocked(obstacle)
+        })
     }
 }
 
@@ -191,7 +220,7 @@ mod tests {
     #[test]
     fn no_member_is_removed_before_all_listed_nodes_vote() {
         for (members, names, usual, remove_only) in [
-            ("a b c", "c a b a", "done", "done"),
+            ("a b c", "c a b", "done", "done"),
             ("a b?", "a b c", "promote b, add c", "done"),
             ("a b c?", "a", "remove b, remove c", "remove b, remove c"),
             ("a b c", "a b d", "add d", "lacks d"),
