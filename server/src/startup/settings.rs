@@ -163,6 +163,10 @@ fn replica(config: &Config, invocation: Option<&Invocation>) -> ReplicaSettings 
         history_defaults: history,
         memory_defaults: memory,
         may_repair: invocation.is_none_or(|given| given.repair.is_on()),
+        // etcd's flags have no such settings, and etcd's scripts decide whether an empty member founds a cluster.
+        lacks_peers: is_default("peers")
+            && is_default("join")
+            && invocation.is_some_and(|given| given.etcd.is_none()),
         ..node.into()
     }
 }

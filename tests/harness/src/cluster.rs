@@ -53,6 +53,19 @@ impl Cluster {
         cluster
     }
 
+    /// Starts a single node that admits further members. Like the first pod of the Helm chart, it lists only itself as a peer.
+    ///
+    /// # Panics
+    /// Panics if it does not become ready.
+    #[must_use]
+    pub fn start_to_grow() -> Cluster {
+        let mut cluster = Cluster::prepare(1, Links::Direct);
+        cluster.node_mut(0).add_flags(&["--peers", "n1"]);
+        cluster.start_all();
+        cluster.wait_until_ready();
+        cluster
+    }
+
     /// Starts `count` nodes with proxies, and waits until all are ready.
     ///
     /// # Panics

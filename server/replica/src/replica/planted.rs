@@ -149,6 +149,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a founder that has lost its disk serves an empty cluster beside its old one (R102)",
     ),
     (
+        "former_single_node_serves_alone",
+        "a node on a copy from the time when it ran alone elects itself, although its flags name other nodes (R164)",
+    ),
+    (
         "wait_of_a_founder_counts_as_service",
         "a founder that has lost its disk serves again after it has waited for an hour (R102)",
     ),

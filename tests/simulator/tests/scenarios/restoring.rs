@@ -248,7 +248,6 @@ fn a_node_that_has_served_alone_keeps_its_writes_and_the_others_join_it() {
     let mut cluster = restored([BACKUP; 3], 5);
     serve_alone(&mut cluster, 2);
     restart_with(&mut cluster, 2, config(3, &[1, 2, 3]));
-    write(&mut cluster, 2, "later");
     assert_eq!(warnings(&cluster, 2), [WarningKind::OnlyVoter]);
     form(&mut cluster, 3);
     assert!(value(&mut cluster, 0, "node3").is_some());

@@ -90,6 +90,7 @@ fn a_survivor_becomes_a_new_cluster_with_all_that_was_acknowledged() {
     } = recover(&data_dir, &["--new-cluster"]);
     assert_eq!(code, Some(0), "{said}");
     assert!(revision_in(&printed) > recovered + 1_000_000_000_000, "{printed}");
+    cluster.node_mut(0).add_flags(&["--peers", "n1"]);
     cluster.start_node(0);
     eventually("it serves again", || cluster.get(0, "after").status == 200);
 

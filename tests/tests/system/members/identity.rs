@@ -63,7 +63,7 @@ fn joined(first: &Node, ports: &PortBlock, directory: &Path) -> Node {
 fn the_status_lists_a_member_whose_address_another_node_has() {
     let ports = PortBlock::take().expect("ports");
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let first = ready(node(1, &ports, &[], directory.path()));
+    let first = ready(node(1, &ports, &["--peers", "n1"], directory.path()));
     let mut second = joined(&first, &ports, directory.path());
     assert_eq!(second.stop(), Exit::Code(0));
     let mut other = node(2, &ports, &[], directory.path());
@@ -88,7 +88,7 @@ fn the_status_lists_a_member_whose_address_another_node_has() {
 fn member_on_an_empty_directory_serves_no_second_cluster() {
     let ports = PortBlock::take().expect("ports");
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut first = ready(node(1, &ports, &[], directory.path()));
+    let mut first = ready(node(1, &ports, &["--peers", "n1"], directory.path()));
     let mut second = joined(&first, &ports, directory.path());
     assert_eq!(first.http().set("a", "1").expect("an answer").status, 200);
     assert_eq!(first.stop(), Exit::Code(0));
@@ -134,7 +134,7 @@ fn member_on_an_empty_directory_serves_no_second_cluster() {
 fn nodes_that_are_out_or_cut_off_do_not_say_who_the_members_are() {
     let ports = PortBlock::take().expect("ports");
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let first = ready(node(1, &ports, &[], directory.path()));
+    let first = ready(node(1, &ports, &["--peers", "n1"], directory.path()));
     let mut second = joined(&first, &ports, directory.path());
     ok(first.kvctl().run(&["member", "remove", "n2"]));
     assert!(wait_for_reason(&second, "kvctl member add n2").contains("removed"));

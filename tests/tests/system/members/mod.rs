@@ -196,9 +196,9 @@ fn assert_unharmed(seen: &Seen, nodes: &[&Node]) {
     }
 }
 
-/// Starts a cluster with one node.
+/// Starts a cluster with one node, which admits further members.
 fn one_node(ports: &PortBlock, directory: &Path) -> Node {
-    let mut alone = node(1, ports, &[], directory);
+    let mut alone = node(1, ports, &["--peers".to_owned(), "n1".to_owned()], directory);
     alone.start();
     alone.wait_until_ready(Deadline::seconds(GENEROUS));
     alone

@@ -174,6 +174,7 @@ fn nodes_of_a_grown_cluster_return_with_join_and_without_any_flag() {
         nodes.push(newcomer(number, &ports, &nodes[0], directory.path()));
     }
     write_marker(&nodes);
+    nodes[0].remove_flag("--peers");
     for (place, change) in [(1, wipe as fn(&Path)), (0, damage_log), (0, wipe)] {
         let former = restart_after(&mut nodes[place], directory.path(), change);
         wait_for_rejoin(&nodes[place], former);

@@ -22,8 +22,20 @@ fn set_voters(kvctl: &Kvctl, names: &[&str]) {
 }
 
 #[test]
-fn member_set_grows_and_shrinks_a_cluster() {
+fn a_single_node_without_peers_admits_no_member() {
     let mut cluster = Cluster::start(1);
+    cluster.start_joining(0);
+    let refused = run(&cluster.kvctl(), "member add n2");
+    assert_eq!(refused.code, Some(4), "{refused:?}");
+    assert!(refused.stderr.contains("as in --peers n2="), "{refused:?}");
+    // Without --wait, this does not take the five minutes that a node may need to catch up.
+    let refused = run(&cluster.kvctl(), "member set n1 n2");
+    assert!(refused.stderr.contains("after 15s"), "{refused:?}");
+}
+
+#[test]
+fn member_set_grows_and_shrinks_a_cluster() {
+    let mut cluster = Cluster::start_to_grow();
     cluster.start_joining(0);
     cluster.start_joining(0);
     let names: Vec<_> = cluster
@@ -45,6 +57,7 @@ fn member_set_grows_and_shrinks_a_cluster() {
         assert!(refused.stderr.contains(cause), "{refused:?}");
     }
     assert_eq!(run(&kvctl, "member set a,b").code, Some(2));
+    assert_eq!(run(&kvctl, "member set n1 n2 n2").code, Some(2));
     wait_for_voters(cluster.node(0), &names);
 
     // The leader and a stopped member leave.

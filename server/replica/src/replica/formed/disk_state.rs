@@ -42,7 +42,7 @@ impl Formed {
             self.receiving.lacks_snapshot(core),
         );
         core.space.set_lacking(entry, snapshot);
-        self.give_way_at_floor(now);
+        self.decide_who_may_lead(now);
         let (core, known) = (&mut self.core, &mut self.disk_state);
         if known.is_low != core.space.is_low() {
             known.is_low = core.space.is_low();
@@ -84,7 +84,9 @@ impl Formed {
     /// Without a leader log time stands still, so no lease ends while its renewals cannot be stored.
     ///
     /// A leader first hands over to a normal voter, which spares the clients an election. It proposes nothing meanwhile.
-    fn give_way_at_floor(&mut self, now: Time) {
+    ///
+    /// Nor does the only voter lead while it waits for its peers (R164).
+    fn decide_who_may_lead(&mut self, now: Time) {
         let core = &mut self.core;
         let is_at_floor = core.space.is_at_floor();
         planted!("leader_stays_at_the_floor" => let is_at_floor = false);
@@ -97,6 +99,7 @@ impl Formed {
                 return;
             }
         }
-        set_may_lead(&mut core.raft, now, !is_at_floor);
+        let awaits_peers = !core.presences.unknown_peers.is_empty();
+        set_may_lead(&mut core.raft, now, !is_at_floor && !awaits_peers);
     }
 }

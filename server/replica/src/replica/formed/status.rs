@@ -74,6 +74,9 @@ impl Formed {
                 membership.cluster
             ));
         }
+        if let Some(wait) = core.presences.wait_for_peers() {
+            return Some(wait);
+        }
         let Some(leader) = leader(core, now) else {
             let voters = core.raft.configuration().voters.len();
             let census = self.peers.census(core, now);

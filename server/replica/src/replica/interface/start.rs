@@ -17,7 +17,7 @@ use crate::replica::shared::presences::Part;
 use crate::replica::shared::warnings::Reported;
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::fence::Fence;
-use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Restored};
+use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Output, Restored};
 use raftkv_raft::simulation::{mark, mutant};
 
 /// Everything that a replica starts with.
@@ -136,6 +136,9 @@ impl Replica {
                 }
                 if let Some(origin) = found.origin {
                     formed.set_origin(now, origin);
+                }
+                if let Some(wait) = formed.core.presences.wait_for_peers() {
+                    self.out.push(Output::LogWarning(wait));
                 }
                 if found.damage != DamageRecord::default() {
                     formed.restore_damage(found.damage, &mut self.out);

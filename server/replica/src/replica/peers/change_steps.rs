@@ -27,11 +27,12 @@ impl Peers {
         self.candidates(core, now, name).first().copied()
     }
 
-    /// Returns the first step of a request, or `None` while the node that it names has not asked to join.
+    /// Returns the first step of a request that has arrived at the time `since`, or `None` while it has to wait for a node
+    /// that it names.
     pub(super) fn next_step(
         &self,
         core: &Core,
-        now: Time,
+        (since, now): (Time, Time),
         command: &MemberCommand,
     ) -> Result<Option<Step>, Unfit> {
         if let MemberCommand::Add {
@@ -50,7 +51,7 @@ impl Peers {
             MemberCommand::Add { name, promotion, .. } => self.step_to_add(core, now, name, *promotion),
             MemberCommand::Promote { name, force } => self.step_to_promote(core, name, *force).map(Some),
             MemberCommand::Remove { name, force } => self.step_to_remove(core, name, *force).map(Some),
-            MemberCommand::Replace { name, force } => self.step_to_replace(core, now, name, *force),
+            MemberCommand::Replace { name, force } => self.step_to_replace(core, (since, now), name, *force),
             MemberCommand::TransferLeader { .. } => Ok(None),
         }
     }
@@ -68,6 +69,7 @@ impl Peers {
                 "{name} is already a member; if its disk was lost, run: kvctl member replace {name}"
             ));
         }
+        self.check_own_peers(core, now, name)?;
         let Some(theirs) = self.candidate(core, now, name) else {
             return Ok(None);
         };
@@ -120,7 +122,7 @@ impl Peers {
     fn step_to_replace(
         &self,
         core: &Core,
-        now: Time,
+        (since, now): (Time, Time),
         name: &NodeName,
         force: Force,
     ) -> Result<Option<Step>, Unfit> {
@@ -138,6 +140,10 @@ impl Peers {
         // responded.
         let is_gone = theirs.address == member.address;
         if force == Force::No && !is_gone && core.is_alive(now, old) {
+            // It may have been killed just before the request.
+            if core.last_response(now, old) <= Some(since) {
+                return Ok(None);
+            }
             return Err(format!(
                 "{name} is still running, so it was not replaced: stop it first, or add the new node under \
                  another name and then remove {name}; --force replaces it anyway"
@@ -215,6 +221,23 @@ impl Peers {
     pub(super) fn holds_the_log(&self, core: &Core, member: NodeId) -> bool {
         let progress = core.raft.progress(raft::NodeId(member.0));
         progress.is_some_and(|progress| progress.matched.is_some())
+    }
+
+    /// Refuses a second member while the settings of the first name no other node (R164). If the first one lost its disk, it
+    /// would found a new cluster at the address that clients know.
+    fn check_own_peers(&self, core: &Core, now: Time, newcomer: &NodeName) -> Result<(), Unfit> {
+        if !core.config.lacks_peers || core.members.current().members.len() > 1 {
+            return Ok(());
+        }
+        let address = self
+            .candidate(core, now, newcomer)
+            .map(|theirs| &*theirs.address.0);
+        Err(format!(
+            "{} has neither --peers nor --join, so after the loss of its disk it would found a new, empty cluster. Restart \
+             it with the new nodes in its settings, as in --peers {}, then retry; nothing was changed",
+            core.config.introduction.name,
+            format!("{newcomer}={}", address.unwrap_or("HOST:PORT")),
+        ))
     }
 
     /// Refuses a new node whose build cannot apply the log.

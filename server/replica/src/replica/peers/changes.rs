@@ -361,9 +361,9 @@ impl Peers {
         {
             return Look::Done;
         }
-        let step = match self.next_step(core, now, command) {
-            Ok(Some(step)) => step,
-            Ok(None) => return Look::Waits,
+        let step = match self.next_step(core, (change.since, now), command) {
+            Ok(Some(step)) if !self.lacks_join_request(core, now, change) => step,
+            Ok(_) => return Look::Waits,
             Err(message) => return Look::Refused(message),
         };
         let successor = match command {
@@ -423,15 +423,16 @@ impl Peers {
     /// node.
     fn is_late(&self, core: &Core, now: Time, change: &PendingChange) -> bool {
         let lacks_join_request =
-            core.raft.role() == RoleName::Leader && self.lacks_join_request(core, now, &change.command);
+            core.raft.role() == RoleName::Leader && self.lacks_join_request(core, now, change);
         (core.raft.leader().is_none() || lacks_join_request) && now >= change.ticket.leader_deadline
     }
 
-    /// Returns whether the command needs a new node that has not asked to join.
-    fn lacks_join_request(&self, core: &Core, now: Time, command: &Requested) -> bool {
-        match command.by_name() {
+    /// Returns whether the request needs a new node that has not asked to join since the request arrived. A node that has
+    /// asked earlier may have been stopped, and one that runs asks several times a second.
+    fn lacks_join_request(&self, core: &Core, now: Time, change: &PendingChange) -> bool {
+        match change.command.by_name() {
             Some(MemberCommand::Add { name, .. } | MemberCommand::Replace { name, .. }) => {
-                self.candidate(core, now, name).is_none()
+                self.last_join_request(core, now, name) < Some(change.since)
             }
             Some(
                 MemberCommand::Promote { .. }
@@ -452,9 +453,9 @@ impl Peers {
                 ErrorCode::MembershipRefused,
                 "the target did not take over leadership in time; `kvctl status` shows which node leads",
             ),
-            (_, Stage::Fresh) if core.raft.leader().is_none() => core.no_leader_for_change(),
+            (_, Stage::Fresh) if core.raft.role() != RoleName::Leader => core.no_leader_for_change(),
             (Some(MemberCommand::Add { name, .. }), Stage::Fresh)
-                if self.lacks_join_request(core, now, &change.command) =>
+                if self.lacks_join_request(core, now, change) =>
             {
                 core.refusal(
                     ErrorCode::MembershipRefused,
@@ -462,7 +463,7 @@ impl Peers {
                 )
             }
             (Some(MemberCommand::Replace { name, .. }), Stage::Fresh)
-                if self.lacks_join_request(core, now, &change.command) =>
+                if self.lacks_join_request(core, now, change) =>
             {
                 core.refusal(
                     ErrorCode::MembershipRefused,

@@ -69,6 +69,11 @@ impl Peers {
         if let Some(unknown) = names.iter().find_map(|name| named(&members, name).err()) {
             return Look::Refused(unknown);
         }
+        if sorted(names).len() < names.len() {
+            return Look::Refused(
+                "the list has a name twice, perhaps in place of another; nothing was changed".to_owned(),
+            );
+        }
         match placement {
             Placement::Prefer(_) => {
                 roster.preference = Preference {

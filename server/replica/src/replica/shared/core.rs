@@ -149,10 +149,16 @@ impl Core {
 
     /// Returns whether `member` has responded within the last election time-out.
     pub(crate) fn is_alive(&self, now: Time, member: NodeId) -> bool {
-        let progress = self.raft.progress(raft::NodeId(member.0));
-        let heard = progress.and_then(|progress| progress.last_heard);
-        member == self.config.introduction.identity
-            || heard.is_some_and(|heard| now.since(heard) < self.config.raft.election_timeout)
+        let heard = self.last_response(now, member);
+        heard.is_some_and(|heard| now.since(heard) < self.config.raft.election_timeout)
+    }
+
+    /// The time at which `member` has last responded to this leader. For this node itself, that is `now`.
+    pub(crate) fn last_response(&self, now: Time, member: NodeId) -> Option<Time> {
+        match member == self.config.introduction.identity {
+            true => Some(now),
+            false => self.raft.progress(raft::NodeId(member.0))?.last_heard,
+        }
     }
 
     /// Returns whether this node leads and there are other voters.

@@ -343,6 +343,24 @@ pub(crate) fn others(node: &Introduction) -> impl Iterator<Item = &(NodeName, Ad
     node.peers.iter().filter(|(name, _)| *name != node.name)
 }
 
+/// The nodes of `--peers` whose names have never been those of members, if this node is the only voter (R164).
+///
+/// Suppose node A ran alone, B and C joined, and then A's disk was put back to a snapshot of its time alone. If A elected
+/// itself, it would serve old values, and acknowledge writes that B and C never get. Only its `--peers` still names them.
+pub(crate) fn unknown_peers(node: &Introduction, members: &Membership) -> Vec<(NodeName, Address)> {
+    planted!("former_single_node_serves_alone" => return Vec::new());
+    let is_unknown = |name: &NodeName| {
+        members.named(name).is_none() && members.removed.iter().all(|one| one.name != *name)
+    };
+    let unknown = others(node).filter(|(name, _)| is_only_voter(members, node.identity) && is_unknown(name));
+    unknown.cloned().collect()
+}
+
+/// The names and addresses of peers, for a message.
+pub(crate) fn enumerate(peers: &[(NodeName, Address)]) -> String {
+    Vec::from_iter(peers.iter().map(|(name, address)| format!("{name} ({address})"))).join(", ")
+}
+
 /// Returns whether the cluster was bootstrapped by one node alone. Such a cluster admits the peers that its
 /// flags list.
 pub(crate) fn may_grow(bootstrap: Option<&Bytes>) -> bool {

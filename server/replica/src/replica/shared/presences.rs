@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Address, Introduction, NodeId};
+use raftkv_protocol::{Address, Introduction, NodeId, NodeName};
 use raftkv_raft::{self as raft, LeaderLeases, Time};
 
 use super::latest::Latest;
-use super::members::is_only_voter;
+use super::members::{enumerate, is_only_voter, unknown_peers};
 use crate::membership::Membership;
 use crate::replica::types::fence::Fence;
 
@@ -71,6 +71,8 @@ pub(crate) struct Presences {
     pub(crate) part: Part,
     /// Whether requests wait until a restored cluster has a second voter.
     pub(crate) awaits_second_voter: bool,
+    /// The nodes of `--peers` that must answer before this node, the only voter, may lead (R164).
+    pub(crate) unknown_peers: Vec<(NodeName, Address)>,
     pub(crate) next_telling: Time,
     /// The last start of this process or of another member's, until a leader is heard after it.
     pub(crate) start_without_leader: Option<Time>,
@@ -91,6 +93,7 @@ impl Presences {
             incarnation,
             part: if asks { Part::Asks } else { Part::Takes },
             awaits_second_voter: false,
+            unknown_peers: unknown_peers(ours, stored),
             next_telling: now,
             start_without_leader: Some(now),
             has_known_leader: false,
@@ -200,6 +203,18 @@ impl Presences {
         }
     }
 
+    /// Explains why the only voter does not elect itself, if that is so.
+    pub(crate) fn wait_for_peers(&self) -> Option<String> {
+        (!self.unknown_peers.is_empty()).then(|| {
+            format!(
+                "this node is the only voter in its data directory, and waits for an answer from {}. That directory has \
+                 never had them as members, but it could be an old copy from before they joined. Start them; new nodes \
+                 need an empty data directory. If they are not meant to be members, remove them from --peers",
+                enumerate(&self.unknown_peers)
+            )
+        })
+    }
+
     /// Explains why this node does not participate, if that is so.
     pub(crate) fn explanation(&self) -> Option<String> {
         match &self.part {
@@ -256,6 +271,7 @@ mod tests {
             incarnation: 1,
             part: Part::Takes,
             awaits_second_voter: false,
+            unknown_peers: Vec::new(),
             next_telling: Time(0),
             start_without_leader: None,
             has_known_leader: true,

@@ -140,6 +140,12 @@ impl Core {
 
     /// Refusal for a write that no leader accepted in time.
     pub(crate) fn no_leader_in_time(&self) -> Response {
+        if let Some(wait) = self.presences.wait_for_peers() {
+            return self.refusal(
+                ErrorCode::NoLeader,
+                &format!("{wait}. The request changed nothing"),
+            );
+        }
         let message = match self.leader_name() {
             Some(leader) => format!("leader {leader} was not reached in time; nothing was proposed, retry"),
             None => "no leader is known: a majority of the nodes may be down or unreachable, or this node \
@@ -153,7 +159,7 @@ impl Core {
     /// Refusal for a membership change without a leader. An ordinary election causes it too, so it leaves the advice to
     /// the status, which knows who runs.
     pub(crate) fn no_leader_for_change(&self) -> Response {
-        if self.leader_name().is_some() {
+        if self.leader_name().is_some() || !self.presences.unknown_peers.is_empty() {
             return self.no_leader_in_time();
         }
         self.refusal(ErrorCode::NoLeader, NO_LEADER_FOR_CHANGE)

@@ -63,6 +63,8 @@ pub struct ReplicaSettings {
     pub founding_wait: Duration,
     /// The names and values of the settings that should be equal on all members. Without any, the node reports none.
     pub shared: Vec<(String, String)>,
+    /// Whether the operator has set neither `peers` nor `join`, so that only the data directory ties this node to a cluster.
+    pub lacks_peers: bool,
 }
 
 impl From<NodeConfig> for ReplicaSettings {
@@ -76,6 +78,7 @@ impl From<NodeConfig> for ReplicaSettings {
             contacts: Vec::new(),
             founding_wait: Duration::ZERO,
             shared: Vec::new(),
+            lacks_peers: false,
         }
     }
 }

@@ -108,7 +108,7 @@ fn puts_are_refused_when_a_majority_has_no_room_and_deletes_bring_the_cluster_ba
 
 #[test]
 fn a_learner_without_room_stays_a_learner_across_restarts() {
-    let mut cluster = Cluster::start(1);
+    let mut cluster = Cluster::start_to_grow();
     let learner = cluster.prepare_joining(0);
     cluster
         .node_mut(learner)

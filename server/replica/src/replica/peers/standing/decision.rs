@@ -19,8 +19,8 @@
 //! | a member that calls | answers that its cluster does not list this node, or falls silent |
 //! | a node that waits beside the files of a cluster | has not said so for 5 s |
 //!
-//! **A cluster that has begun does not wait,** with one exception: the node that has founded it alone, in its first hour
-//! ([`other_cluster_listing`]).
+//! **A cluster that has begun does not wait,** unless it has a single voter. That node waits in its first hour while another
+//! cluster lists it ([`other_cluster_listing`]), and after a start for the peers that it has never had (`shared/members.rs`).
 
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
@@ -413,9 +413,4 @@ fn lists_agree(ours: &Introduction, theirs: &Introduction) -> bool {
         && lists(theirs, ours)
         && others(ours).count() == others(theirs).count()
         && others(ours).all(is_shared)
-}
-
-/// The names and addresses of peers, for a message.
-pub(super) fn enumerate(peers: &[Peer]) -> String {
-    Vec::from_iter(peers.iter().map(|(name, address)| format!("{name} ({address})"))).join(", ")
 }

@@ -165,7 +165,7 @@ fn a_call_that_arrives_before_the_users_is_served_by_them() {
 
 #[test]
 fn a_joining_node_admits_no_watch_of_the_history_before_authentication() {
-    let mut cluster = start_nodes(1);
+    let mut cluster = Cluster::start_to_grow();
     block_on(async {
         let etcd = Etcd::of(&cluster, 0).await;
         etcd.put("k", "secret").await;
@@ -208,7 +208,7 @@ fn a_joining_node_admits_no_watch_of_the_history_before_authentication() {
 
 #[test]
 fn a_node_that_waits_for_its_admission_claims_nothing_and_takes_no_grpc_client() {
-    let mut cluster = start_nodes(1);
+    let mut cluster = Cluster::start_to_grow();
     cluster.enable_users();
     let token = cluster.token().expect("a token").to_owned();
     let node = cluster.start_joining(0);

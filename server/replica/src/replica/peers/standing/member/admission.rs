@@ -16,6 +16,7 @@ use raftkv_raft::{self as raft, RoleName, Time};
 
 use super::super::bootstrap::are_peers_of;
 use super::super::decision::lists;
+use super::super::statements::Introduced;
 use super::super::{REPEAT_INTERVAL, send, send_version};
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
@@ -108,10 +109,22 @@ impl Core {
 impl Peers {
     /// The new nodes with this name, the one that has spoken last first.
     pub(crate) fn candidates(&self, core: &Core, now: Time, name: &NodeName) -> Vec<&Introduction> {
-        let mut named = Vec::from_iter(self.statements.newcomers(now));
-        named.retain(|one| one.node.name == *name && core.is_new(one.node.identity));
+        let mut named = self.newcomers_named(core, now, name);
         named.sort_by_key(|one| std::cmp::Reverse(one.at));
         named.into_iter().map(|one| &one.node).collect()
+    }
+
+    /// The time at which one of the [candidates](Self::candidates) has last spoken.
+    pub(crate) fn last_join_request(&self, core: &Core, now: Time, name: &NodeName) -> Option<Time> {
+        self.newcomers_named(core, now, name)
+            .iter()
+            .map(|one| one.at)
+            .max()
+    }
+
+    fn newcomers_named(&self, core: &Core, now: Time, name: &NodeName) -> Vec<&Introduced> {
+        let newcomers = self.statements.newcomers(now);
+        Vec::from_iter(newcomers.filter(|one| one.node.name == *name && core.is_new(one.node.identity)))
     }
 
     /// Handles the introduction of a node without a log.

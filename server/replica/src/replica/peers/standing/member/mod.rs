@@ -29,7 +29,7 @@ use crate::membership::Membership;
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::{Core, Ending};
 use crate::replica::shared::latest::Latest;
-use crate::replica::shared::members::{may_grow, others};
+use crate::replica::shared::members::{is_only_voter, may_grow, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::Part;
 use crate::replica::types::restart::Restart;
@@ -101,6 +101,7 @@ impl Peers {
     /// Decides whether this node takes part, and carries that out. It precedes the timers of consensus.
     pub(crate) fn decide_part(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         self.follow_restore(core);
+        self.hear_unknown_peers(core, now);
         core.presences.has_known_leader |= core.raft.leader().is_some();
         self.member.is_listed_by_quorum = false;
         // The timers of a suspended node stand still, so it would never notice that it has no quorum. It would keep
@@ -132,6 +133,18 @@ impl Peers {
             Standing::TakePart { awaits_peers } => self.begin_restored(core, awaits_peers),
             Standing::Found(_) | Standing::Join => {}
         }
+    }
+
+    /// Ends the wait of the only voter for each peer that has no files. If a peer has a later log of this cluster, its leader
+    /// sends that log, in which this node no longer votes alone.
+    fn hear_unknown_peers(&self, core: &mut Core, now: Time) {
+        let is_empty = |name: &NodeName| {
+            let mut all = self.statements.fresh(now);
+            all.any(|(_, said)| said.name == *name && said.cluster.is_none() && said.account.is_none())
+        };
+        let is_alone = || is_only_voter(core.members.current(), core.config.introduction.identity);
+        let awaited = &mut core.presences.unknown_peers;
+        awaited.retain(|(name, _)| is_alone() && !is_empty(name));
     }
 
     /// Returns whether the decision is open. That concerns only a restored cluster that is being formed, and a cluster of one

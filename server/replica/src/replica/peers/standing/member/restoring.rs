@@ -20,10 +20,10 @@ use raftkv_protocol::{Address, NodeName};
 use raftkv_raft::Time;
 
 use super::super::PATIENCE;
-use super::super::decision::{LISTENING, Obstacle, Peer, Stance, enumerate, is_listed};
+use super::super::decision::{LISTENING, Obstacle, Peer, Stance, is_listed};
 use crate::replica::peers::Peers;
 use crate::replica::shared::core::Core;
-use crate::replica::shared::members::{is_only_voter, others};
+use crate::replica::shared::members::{enumerate, is_only_voter, others};
 use crate::replica::shared::outbox::Outbox;
 use crate::replica::shared::presences::{MAX_ADDRESSES, Part};
 use crate::replica::{LogEvent, Origin};
@@ -83,6 +83,8 @@ impl Restoring {
         if core.raft.last().index != origin.last {
             return;
         }
+        // This start waits for all its peers, by the rules above.
+        core.presences.unknown_peers.clear();
         self.peers = others(&core.config.introduction).cloned().collect();
         // The others wait for an import, and a recovery has given them up.
         let contacts = core.config.contacts.iter().filter(|_| origin.backup.is_some());

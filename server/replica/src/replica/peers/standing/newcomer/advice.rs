@@ -6,10 +6,11 @@ use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;
 
 use super::super::ALIVE;
-use super::super::decision::{LISTENING, Obstacle, Standing, enumerate};
+use super::super::decision::{LISTENING, Obstacle, Standing};
 use super::super::statements::{Introduced, has_any};
 use super::Newcomer;
 use crate::replica::LogEvent;
+use crate::replica::shared::members::enumerate;
 
 impl Newcomer {
     /// Explains why this node does not serve yet, and what to do about it.
