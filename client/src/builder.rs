@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, complete_address};
+use raftkv_protocol::{Address, ClusterId, complete_address};
 use raftkv_tls::{ClientTls, TlsFiles};
 
 use crate::client::{Attempts, Client};
+use crate::connection::Trust;
 use crate::endpoint::Dialling;
 use crate::error::Error;
 use crate::home::Home;
@@ -36,6 +37,9 @@ pub struct ClientBuilder {
     attempts: Attempts,
     writes: Writes,
     tls: Option<TlsFiles>,
+    trust: Trust,
+    /// The cluster that the client belongs to from its start.
+    cluster: Option<ClusterId>,
     token: Option<TokenSetting>,
     /// Used only without a token.
     password: Option<Arc<PasswordLogin>>,
@@ -62,13 +66,16 @@ impl ClientBuilder {
             attempts: Attempts::default(),
             writes: Writes::default(),
             tls: None,
+            trust: Trust::default(),
+            cluster: None,
             token: None,
             password: None,
         }
     }
 
     /// Adds servers to connect to first, as `host:port`. One is enough, because the client learns the other
-    /// members from it; more of them help if that one is down.
+    /// members from it; more of them help if that one is down. If they belong to different clusters, the requests of a new
+    /// client fail with [`Error::Rejected`] (`bad_request`), and a running client stays with its cluster.
     ///
     /// An endpoint can also be the URL of an HTTP port: `http://host:port`, or `https://host:port` with
     /// [TLS](ClientBuilder::tls). A client that has only URLs connects to no other address, so give it several.
@@ -124,9 +131,24 @@ impl ClientBuilder {
         self
     }
 
-    /// Identifies the client by a token from `kvctl token`. The token is sent only over TLS or to a
-    /// loopback address. Requests and watches fail with [`Error::Rejected`] (`permission_denied`) if the
-    /// connection is neither, or the server does not accept the token.
+    /// Lets the client send passwords and tokens to other machines without [TLS](ClientBuilder::tls). Use it only if nobody
+    /// else can read the network. By default, a new client fails with [`Error::Rejected`] (`permission_denied`) instead, and
+    /// one that has reached its cluster through a loopback address stays there.
+    pub fn trusted_network(mut self) -> ClientBuilder {
+        self.trust = Trust::Network;
+        self
+    }
+
+    /// Makes the client behave as if it had reached this cluster before. Unstable.
+    #[doc(hidden)]
+    pub fn home(mut self, cluster: ClusterId) -> ClientBuilder {
+        self.cluster = Some(cluster);
+        self
+    }
+
+    /// Identifies the client by a token from `kvctl token`. The token is sent only over TLS, to a loopback address, or on a
+    /// [trusted network](ClientBuilder::trusted_network). Requests and watches fail with [`Error::Rejected`]
+    /// (`permission_denied`) if the server does not accept it.
     pub fn token(mut self, token: impl AsRef<str>) -> ClientBuilder {
         self.token = Some(TokenSetting::Text(token.as_ref().parse()));
         self
@@ -141,19 +163,28 @@ impl ClientBuilder {
     }
 
     /// Uses the token in the environment variable `KVCTL_TOKEN`, or else in the file that `KVCTL_TOKEN_FILE`
-    /// names. Changes nothing if both are unset or empty.
+    /// names. `KVCTL_TRUSTED_NETWORK=true` acts like [`ClientBuilder::trusted_network`]. A variable that is unset or empty
+    /// changes nothing.
     pub fn token_from_environment(self) -> ClientBuilder {
-        self.token_setting(TokenSetting::of_environment())
+        self.trust(Trust::of_environment())
+            .token_setting(TokenSetting::of_environment())
     }
 
     /// Identifies the client as a user of the cluster, instead of a token that was set before. The client logs in
     /// when it first connects, and again if that login has ended. While authentication is disabled, it connects
     /// without a name. Requests and watches fail with [`Error::Rejected`] (`permission_denied`) if the password
-    /// is wrong. Without [TLS](ClientBuilder::tls) the password is sent unencrypted.
+    /// is wrong. The password is sent only where a [token](ClientBuilder::token) would be.
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> ClientBuilder {
         self.token = None;
         self.password = Some(Arc::new(PasswordLogin::new(user.into(), password.into())));
         self
+    }
+
+    pub(crate) fn trust(self, trust: Trust) -> ClientBuilder {
+        match trust {
+            Trust::ThisMachine => self,
+            Trust::Network => self.trusted_network(),
+        }
     }
 
     pub(crate) fn token_setting(mut self, setting: Option<TokenSetting>) -> ClientBuilder {
@@ -181,17 +212,23 @@ impl ClientBuilder {
             Some(setting) => Some(Credentials::Token(Arc::new(TokenSource::open(setting)?))),
             None => self.password.map(Credentials::Password),
         };
+        let timeout = self.timeout.unwrap_or(DEFAULT_TIMEOUT);
+        let home = Home::new(&endpoints, tls.clone(), timeout);
+        if let Some(cluster) = self.cluster {
+            home.move_to(cluster);
+        }
         let client = Client::new(
             &endpoints,
             Dialling {
                 connections: self.connections,
                 tls,
+                trust: self.trust,
                 credentials,
                 silence: Silence::default(),
-                home: Home::default(),
+                home,
             },
             self.attempts,
-            self.timeout.unwrap_or(DEFAULT_TIMEOUT),
+            timeout,
             self.writes,
         );
         Ok(match self.timeout {

@@ -20,6 +20,7 @@ use crate::delete_range::DeleteRange;
 use crate::endpoint::{Dialling, Endpoint, LaneSender};
 use crate::endpoints::{Endpoints, Preference};
 use crate::error::{Applied, Error};
+use crate::home::{Clusters, Home};
 use crate::into_bytes::{IntoBytes, bytes};
 use crate::names::FirstLookup;
 use crate::per_runtime::PerRuntime;
@@ -293,11 +294,20 @@ impl Client {
     }
 
     /// Returns the status of a node and its cluster, from the first of the configured
-    /// endpoints that can be reached.
+    /// endpoints that can be reached. Unlike other requests, it also works if the endpoints belong to different clusters.
     ///
     /// # Errors
     /// If no endpoint answers in time.
     pub async fn status(&self) -> Result<Status, Error> {
+        match self.checked_status().await {
+            Err(error @ Error::Rejected(_)) => self.home().refused().map(|node| node.status).ok_or(error),
+            outcome => outcome,
+        }
+    }
+
+    /// Like [`Client::status`], for a caller that acts on the answer: it fails like other requests. Unstable.
+    #[doc(hidden)]
+    pub async fn checked_status(&self) -> Result<Status, Error> {
         match self.execute(Request::Status).await? {
             Answer::Status(status) => {
                 self.endpoints(|endpoints| endpoints.learn(&status, Instant::now()));
@@ -305,6 +315,24 @@ impl Client {
             }
             other => Err(unexpected("a status", &other, Applied::No)),
         }
+    }
+
+    /// Asks several endpoints for their clusters. Unstable.
+    #[doc(hidden)]
+    pub async fn clusters_of_endpoints(&self) -> Clusters {
+        self.await_first_lookup().await;
+        self.home().clusters(self.shared.silence.connecting).await
+    }
+
+    /// Returns whether requests are refused because only one endpoint answers, which can pass. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_second_answer(&self) -> bool {
+        self.home().refused().is_some_and(|node| node.is_alone)
+    }
+
+    fn home(&self) -> Home {
+        self.endpoints(|endpoints| endpoints.home())
     }
 
     /// Changes the members or transfers leadership, and returns the resulting members. If a change was sent

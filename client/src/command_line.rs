@@ -6,15 +6,18 @@ mod parsing;
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raftkv_protocol::{Address, DurationError, MAX_TTL_MS, Member, complete_address};
+use raftkv_protocol::{Address, ClusterId, DurationError, MAX_TTL_MS, Member, complete_address};
 use raftkv_tls::token::Token;
-use raftkv_tls::{ClientTls, TlsError, TlsFiles};
+use raftkv_tls::{ClientTls, TlsFiles};
 
 pub use self::deleting::{delete_in_portions, delete_with_progress};
 pub use self::parsing::{parse, parse_line, with_layout};
+use crate::connection::{Connection, ConnectionError, Opening, TRUSTED_NETWORK_VARIABLE, Trust};
+pub use crate::home::described as described_clusters;
 pub use crate::text_input::without_mark;
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
 use crate::url::Url;
@@ -109,6 +112,40 @@ pub struct TlsOptions {
     /// File that contains the token. Default: $KVCTL_TOKEN_FILE
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
+    /// Send passwords and tokens to other machines without TLS. Only for a network that nobody else can read. Default:
+    /// on if $KVCTL_TRUSTED_NETWORK is true
+    #[arg(long, global = true)]
+    trusted_network: bool,
+}
+
+/// Opens connections that do not belong to a [`Client`](crate::Client).
+#[derive(Debug)]
+pub struct Dialler {
+    tls: Option<ClientTls>,
+    trust: Trust,
+    token: Option<Token>,
+}
+
+impl Dialler {
+    /// Connects to a node of `cluster`, or of any cluster.
+    ///
+    /// # Errors
+    /// Those of [`Connection::open_with_token`].
+    pub async fn open(
+        &self,
+        address: Address,
+        cluster: Option<ClusterId>,
+        timeout: Duration,
+    ) -> Result<Connection, ConnectionError> {
+        let opening = Opening {
+            tls: self.tls.as_ref(),
+            trust: self.trust,
+            token: self.token.as_ref(),
+            cluster,
+            ..Opening::default()
+        };
+        Connection::open_as(address, opening, timeout).await
+    }
 }
 
 /// Returns a parser that also accepts an empty path, which means no file.
@@ -142,13 +179,27 @@ impl TlsOptions {
         })
     }
 
-    /// Returns the TLS settings for connections that are not made by a [`Client`](crate::Client), or `None`
-    /// for connections without TLS.
+    /// Returns how far secrets may travel without TLS.
+    #[must_use]
+    pub fn trust(&self) -> Trust {
+        match self.trusted_network {
+            true => Trust::Network,
+            false => Trust::of_environment(),
+        }
+    }
+
+    /// Returns a dialler with these settings.
     ///
     /// # Errors
-    /// When a file can not be used.
-    pub fn dialler(&self) -> Result<Option<ClientTls>, TlsError> {
-        self.files().map(ClientTls::new).transpose()
+    /// When a file or the token can not be used.
+    pub fn dialler(&self) -> Result<Dialler, Error> {
+        let source = self.token_setting().map(TokenSource::open).transpose()?;
+        let tls = self.files().map(ClientTls::new).transpose();
+        Ok(Dialler {
+            tls: tls.map_err(|error| Error::Tls(Arc::new(error)))?,
+            trust: self.trust(),
+            token: source.map(|source| source.current()),
+        })
     }
 
     /// Returns the same settings as environment variables, for a child process
@@ -162,7 +213,10 @@ impl TlsOptions {
         let files = variables
             .into_iter()
             .filter_map(|(name, path)| Some((name, named(path)?.as_os_str())));
-        files.chain(match (&self.token, &self.token_file) {
+        let trust = self
+            .trusted_network
+            .then_some((TRUSTED_NETWORK_VARIABLE, OsStr::new("true")));
+        files.chain(trust).chain(match (&self.token, &self.token_file) {
             (Some(token), _) => vec![(TOKEN_VARIABLE, OsStr::new(token.secret()))],
             (None, Some(path)) => vec![
                 (TOKEN_VARIABLE, OsStr::new("")),
@@ -170,15 +224,6 @@ impl TlsOptions {
             ],
             (None, None) => Vec::new(),
         })
-    }
-
-    /// Returns the token for connections that are not made by a [`Client`](crate::Client).
-    ///
-    /// # Errors
-    /// When the token or its file can not be used.
-    pub fn token(&self) -> Result<Option<Token>, Error> {
-        let source = self.token_setting().map(TokenSource::open).transpose()?;
-        Ok(source.map(|source| source.current()))
     }
 
     fn token_setting(&self) -> Option<TokenSetting> {
@@ -202,6 +247,7 @@ impl TlsOptions {
 
     /// Like [`TlsOptions::apply`], without the token.
     pub fn apply_certificates(&self, builder: ClientBuilder) -> ClientBuilder {
+        let builder = builder.trust(self.trust());
         match self.files() {
             None => builder,
             Some(files) => builder.tls(files),

@@ -5,6 +5,9 @@
 //! buffer, [`Connection::drive`] transfers bytes in both directions, and [`Connection::next_response`]
 //! returns answers in the order in which the server sent them. Only `open` and `drive` wait.
 
+mod handshake;
+mod secrets;
+
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,22 +18,25 @@ use raftkv_protocol::internal::feature_of_extension;
 use raftkv_protocol::internal::{OWNED_COSTS, STATEMENTS};
 use raftkv_protocol::{
     Address, AuthRequest, CLUSTER_VERSIONS, ClusterId, ConnectionContext, ErrorCode, FOLDERS,
-    FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HANDSHAKE_BYTES, HISTORY, HandshakeReply, Hello,
-    HistorySubject, LIFETIMES, LOGIN_TOKEN_PREFIX, Limits, MAX_PAGE_BYTES, OWN_PASSWORD, ProtocolError,
-    RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request, RequestId, Response, Speaker,
-    USERS, decode_handshake_reply, decode_response, encode_hello_line, encode_request,
+    FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HISTORY, HistorySubject, LIFETIMES, Limits,
+    OWN_PASSWORD, ProtocolError, RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request,
+    RequestId, Response, USERS, decode_response, encode_request,
 };
 use raftkv_protocol::{BackupRequest, RosterRequest};
-use raftkv_tls::token::{Token, is_loopback};
+use raftkv_tls::token::Token;
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
 use thiserror::Error;
 use tokio::io::Interest;
-use tokio::net::TcpStream;
 use tokio::time;
 use tokio_util::codec::Decoder;
 
+pub(crate) use self::handshake::Opening;
+use self::handshake::handshake;
+#[cfg(feature = "cli")]
+pub(crate) use self::secrets::TRUSTED_NETWORK_VARIABLE;
+#[doc(hidden)]
+pub use self::secrets::Trust;
 use crate::names;
-use crate::url::{Url, host_and_port};
 
 /// Buffer space for each read: enough for some two hundred answers with values of 256 bytes.
 const READ_BYTES: usize = 64 << 10;
@@ -38,8 +44,9 @@ const READ_BYTES: usize = 64 << 10;
 /// Maximum size of an empty buffer that is kept. A larger one, left by a large batch, is freed.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
 
-/// Maximum size of an answer beyond its key and value, in bytes: headers, or a status with all members.
-const ANSWER_OVERHEAD_BYTES: usize = 64 << 10;
+/// Maximum duration of a request that prepares a connection. A login can wait for a leader, and for the password checks
+/// of other clients.
+const EXCHANGE_TIME: Duration = Duration::from_secs(10);
 
 /// Part of a request's time that is reserved for the way back of the answer; a tenth of short times.
 const LONGEST_WAY_BACK: Duration = Duration::from_millis(100);
@@ -119,7 +126,27 @@ pub enum ConnectionError {
     },
 }
 
+/// The client's own reason not to use an endpoint.
+#[derive(Debug, Error)]
+#[error("{}", .0.message)]
+struct Refusal(Failure);
+
 impl ConnectionError {
+    /// The error for an endpoint that the client itself refuses to use.
+    pub(crate) fn refused(address: Address, failure: Failure) -> ConnectionError {
+        let source = io::Error::other(Refusal(failure));
+        ConnectionError::Connect { address, source }
+    }
+
+    /// Returns the failure of [`ConnectionError::refused`].
+    pub(crate) fn own_refusal(&self) -> Option<Failure> {
+        let ConnectionError::Connect { source, .. } = self else {
+            return None;
+        };
+        let Refusal(failure) = source.get_ref()?.downcast_ref()?;
+        Some(failure.clone())
+    }
+
     /// Returns the failure of all requests if the token was refused, which no retry changes.
     pub(crate) fn token_refusal(&self) -> Option<Failure> {
         match self {
@@ -163,6 +190,8 @@ pub struct Connection {
     limits: Limits,
     /// Features that both sides know.
     features: u64,
+    /// True if passwords may be sent.
+    is_private: bool,
 }
 
 impl Connection {
@@ -189,14 +218,28 @@ impl Connection {
         token: Option<&Token>,
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
+        let opening = Opening {
+            tls,
+            token,
+            ..Opening::default()
+        };
+        Connection::open_as(address, opening, timeout).await
+    }
+
+    /// Like [`Connection::open`], with all options.
+    pub(crate) async fn open_as(
+        address: Address,
+        opening: Opening<'_>,
+        timeout: Duration,
+    ) -> Result<Connection, ConnectionError> {
         let begun = time::Instant::now();
-        let addresses = time::timeout(timeout, names::resolve(&address)).await;
+        let addresses = time::timeout(timeout, names::resolve(&address, names::FRESH_TIMEOUT)).await;
         let addresses = addresses.unwrap_or_else(|_| Err(names::late()));
         let addresses = addresses.map_err(|source| ConnectionError::Connect {
             address: address.clone(),
             source,
         })?;
-        let opening = Connection::open_one(&address, &addresses, tls, token, None, timeout);
+        let opening = Connection::open_one(&address, &addresses, opening, timeout);
         let opened = time::timeout(timeout.saturating_sub(begun.elapsed()), opening).await;
         opened.unwrap_or(Err(ConnectionError::ConnectTimedOut {
             address,
@@ -204,18 +247,15 @@ impl Connection {
         }))
     }
 
-    /// Connects to the first of the server's addresses that answers. `timeout` applies to each address. A node of
-    /// another cluster than `cluster` refuses the connection.
+    /// Connects to the first of the server's addresses that answers. `timeout` applies to each address.
     pub(crate) async fn open_one(
         address: &Address,
         addresses: &Addresses,
-        tls: Option<&ClientTls>,
-        token: Option<&Token>,
-        cluster: Option<ClusterId>,
+        opening: Opening<'_>,
         timeout: Duration,
     ) -> Result<Connection, ConnectionError> {
         let attempt = |socket| async move {
-            match time::timeout(timeout, handshake(address.clone(), socket, tls, token, cluster)).await {
+            match time::timeout(timeout, handshake(address.clone(), socket, opening)).await {
                 Ok(outcome) => outcome,
                 Err(_) => Err(ConnectionError::ConnectTimedOut {
                     address: address.clone(),
@@ -242,10 +282,29 @@ impl Connection {
         self.stream.tcp().peer_addr().ok()
     }
 
-    /// Reports whether the connection is encrypted or stays within this machine.
-    pub(crate) fn is_private(&self) -> bool {
-        let peer = self.stream.tcp().peer_addr();
-        self.stream.peer_certificates().is_some() || peer.is_ok_and(|peer| is_loopback(peer.ip()))
+    /// Sends a request while no other is in flight, and returns its answer, or the failure of [`Connection::enqueue`].
+    pub(crate) async fn exchange(
+        &mut self,
+        request: &Request,
+    ) -> Result<Result<Response, Failure>, ConnectionError> {
+        if let Err(failure) = self.enqueue(RequestId(1), EXCHANGE_TIME, request) {
+            return Ok(Err(failure));
+        }
+        let answer = async {
+            loop {
+                self.drive().await?;
+                if let Some((_, response)) = self.next_response()? {
+                    return Ok(Ok(response));
+                }
+            }
+        };
+        let outcome = time::timeout(EXCHANGE_TIME, answer).await;
+        outcome.unwrap_or_else(|_| {
+            Err(ConnectionError::Silent {
+                address: self.address.clone(),
+                after: EXCHANGE_TIME,
+            })
+        })
     }
 
     fn too_old_to(&self, what: &str) -> Failure {
@@ -260,9 +319,12 @@ impl Connection {
     /// sends. Its answer has the same `id`.
     ///
     /// # Errors
-    /// `too_large` if the request exceeds the server's limit, `bad_request` if the server is too old for it;
-    /// nothing is enqueued then.
+    /// `too_large` if the request exceeds the server's limit, `bad_request` if the server is too old for it,
+    /// `permission_denied` if it has a password that would leave this machine without TLS; nothing is enqueued then.
     pub fn enqueue(&mut self, id: RequestId, timeout: Duration, request: &Request) -> Result<(), Failure> {
+        if !self.is_private && secrets::has_password(request) {
+            return Err(secrets::refusal());
+        }
         let start = self.outgoing.len();
         // Otherwise the refusals that the server sends at the end of this time would arrive too late.
         let timeout = timeout - (timeout / 10).min(LONGEST_WAY_BACK);
@@ -433,129 +495,48 @@ impl Connection {
     }
 }
 
-/// Returns the first frame for the server at `socket`, unless it would expose the token to the network.
-fn hello(socket: SocketAddr, tls: Option<&ClientTls>, token: Option<&Token>) -> Result<Hello, Rejection> {
-    // The token of a login is no more secret than the password that was sent for it.
-    let is_long_lived = |token: &Token| !token.secret().starts_with(LOGIN_TOKEN_PREFIX);
-    if token.is_some_and(is_long_lived) && tls.is_none() && !is_loopback(socket.ip()) {
-        return Err(Rejection {
-            code: RejectionCode::Authentication,
-            message:
-                "the token was not sent, because it would leave this machine without encryption: connect \
-                      with TLS (--tls-ca), or to a loopback address"
-                    .to_owned(),
-        });
-    }
-    Ok(Hello {
-        authentication: token.map(|token| token.secret().into()),
-        ..Hello::new(Speaker::Client, None, None)
-    })
-}
-
-async fn handshake(
-    address: Address,
-    socket: SocketAddr,
-    tls: Option<&ClientTls>,
-    token: Option<&Token>,
-    cluster: Option<ClusterId>,
-) -> Result<Connection, ConnectionError> {
-    let hello = hello(socket, tls, token).map_err(|rejection| ConnectionError::Rejected {
-        address: address.clone(),
-        rejection,
-    })?;
-    let hello = Hello { cluster, ..hello };
-    let connect = |source| ConnectionError::Connect {
-        address: address.clone(),
-        source,
-    };
-    let url = Url::parse(&address.0);
-    if let Some(url) = url.filter(|url| url.has_tls != tls.is_some()) {
-        return Err(connect(io::Error::other(format!(
-            "the URL {}",
-            url.tls_mismatch()
-        ))));
-    }
-    let tcp = TcpStream::connect(socket).await.map_err(connect)?;
-    // Requests are batched here, so Nagle's algorithm in the kernel would only add latency.
-    tcp.set_nodelay(true).map_err(connect)?;
-    let stream = match tls {
-        None => Stream::from(tcp),
-        Some(tls) => {
-            tls.dial(tcp, &host_and_port(&address))
-                .await
-                .map_err(|source| ConnectionError::Tls {
-                    address: address.clone(),
-                    source,
-                })?
-        }
-    };
-    if let Some(url) = url {
-        url.upgrade(&stream).await.map_err(connect)?;
-    }
-    let mut outgoing = BytesMut::new();
-    encode_hello_line(&mut outgoing, &hello);
-    let lost = |source| ConnectionError::Lost {
-        address: address.clone(),
-        source,
-    };
-    stream.write_all(&outgoing).await.map_err(lost)?;
-    outgoing.clear();
-
-    let mut decoder = FrameDecoder::awaiting_handshake(HANDSHAKE_BYTES);
-    let mut incoming = BytesMut::with_capacity(READ_BYTES);
-    let body = loop {
-        let frame = |source| ConnectionError::Frame {
-            address: address.clone(),
-            source,
-        };
-        if let Some(body) = decoder.decode(&mut incoming).map_err(frame)? {
-            break body;
-        }
-        if stream.read(&mut incoming).await.map_err(lost)? == 0 {
-            return Err(ConnectionError::Closed { address });
-        }
-    };
-    match decode_handshake_reply(&body) {
-        Ok(HandshakeReply::Welcome(welcome)) => {
-            // A page of a range may be larger than any request.
-            let largest = welcome.limits.request_bytes.max(MAX_PAGE_BYTES as usize);
-            decoder.set_max_frame_bytes(largest.saturating_add(ANSWER_OVERHEAD_BYTES));
-            let context = ConnectionContext::from(&welcome);
-            let (limits, features) = (welcome.limits, welcome.features);
-            Ok(Connection {
-                address,
-                stream,
-                decoder,
-                incoming,
-                outgoing,
-                context,
-                limits,
-                features,
-            })
-        }
-        Ok(HandshakeReply::Rejection(rejection)) => Err(ConnectionError::Rejected { address, rejection }),
-        Err(source) => Err(ConnectionError::Protocol { address, source }),
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{HistoryRequest, KeySpan};
+    use raftkv_protocol::{HistoryRequest, KeySpan, Secret};
     use tokio::net::TcpListener;
 
     use super::*;
     use crate::fake_server::{FakeServer, PATIENCE};
 
-    #[test]
-    fn a_token_does_not_leave_the_machine_without_tls() {
-        let token: Token = "secret".parse().unwrap();
-        let sent =
-            |to: &str, token| hello(to.parse().unwrap(), None, token).map(|hello| hello.authentication);
-        assert_eq!(sent("127.0.0.1:1", Some(&token)), Ok(Some(b"secret".to_vec())));
-        assert_eq!(sent("192.0.2.1:1", None), Ok(None));
-        assert!(sent("192.0.2.1:1", Some(&token)).is_err());
-        let of_login: Token = "rkl_secret".parse().unwrap();
-        assert!(sent("192.0.2.1:1", Some(&of_login)).is_ok());
+    #[tokio::test]
+    async fn no_request_takes_a_password_to_an_untrusted_network() {
+        let server = FakeServer::start(|_| Vec::new()).await;
+        let opened = Connection::open(server.address().clone(), None, PATIENCE).await;
+        let mut connection = opened.unwrap();
+        connection.is_private = false;
+        let (name, secret) = (|| "ann".to_owned(), || Secret("secret".to_owned()));
+        for request in [
+            AuthRequest::Login {
+                name: name(),
+                password: secret(),
+            },
+            AuthRequest::AddUser {
+                name: name(),
+                password: Some(secret()),
+            },
+            AuthRequest::SetPassword {
+                name: name(),
+                password: Some(secret()),
+            },
+            AuthRequest::ChangePassword {
+                current: secret(),
+                new: secret(),
+            },
+        ] {
+            let outcome = connection.enqueue(RequestId(1), PATIENCE, &Request::Auth(Box::new(request)));
+            assert_eq!(outcome, Err(secrets::refusal()));
+            assert!(connection.outgoing.is_empty());
+        }
+        let harmless = Request::Auth(Box::new(AuthRequest::AddUser {
+            name: name(),
+            password: None,
+        }));
+        assert_eq!(connection.enqueue(RequestId(1), PATIENCE, &harmless), Ok(()));
     }
 
     #[tokio::test]
@@ -585,7 +566,7 @@ mod tests {
         let addresses = Addresses::new(sockets).unwrap();
         let address = Address::from("db.example:7001");
         let begun = std::time::Instant::now();
-        let opened = Connection::open_one(&address, &addresses, None, None, None, PATIENCE).await;
+        let opened = Connection::open_one(&address, &addresses, Opening::default(), PATIENCE).await;
         assert_eq!(*opened.unwrap().address(), address);
         assert!(begun.elapsed() < PATIENCE);
     }

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::{Call, Delivery, Undelivered, Waiter};
+use crate::connection::Trust;
 use crate::home::Home;
 use crate::lane;
 use crate::login::Credentials;
@@ -28,6 +29,7 @@ pub(crate) struct Dialling {
     pub(crate) connections: NonZeroUsize,
     /// TLS settings; `None` for connections without TLS.
     pub(crate) tls: Option<Arc<ClientTls>>,
+    pub(crate) trust: Trust,
     pub(crate) credentials: Option<Credentials>,
     pub(crate) silence: Silence,
     pub(crate) home: Home,

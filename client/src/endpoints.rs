@@ -8,6 +8,7 @@ use raftkv_protocol::{Address, Status};
 use tokio::time::Instant;
 
 use crate::endpoint::{Dialling, Endpoint};
+use crate::home::Home;
 use crate::login::Credentials;
 use crate::url::Url;
 
@@ -108,6 +109,10 @@ impl Known {
 impl Endpoints {
     pub(crate) fn credentials(&self) -> Option<Credentials> {
         self.dialling.credentials.clone()
+    }
+
+    pub(crate) fn home(&self) -> Home {
+        self.dialling.home.clone()
     }
 
     /// Starts with the configured endpoints.
@@ -307,9 +312,10 @@ mod tests {
             Dialling {
                 connections: NonZeroUsize::MIN,
                 tls: None,
+                trust: crate::connection::Trust::default(),
                 credentials: None,
                 silence: Silence::default(),
-                home: crate::home::Home::default(),
+                home: Home::default(),
             },
         )
     }

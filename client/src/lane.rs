@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::backoff::Backoff;
 use crate::call::{Call, Delivery, Undelivered, Waiter, WatchNumber};
-use crate::connection::{Connection, ConnectionError};
+use crate::connection::{Connection, ConnectionError, Opening};
 use crate::departures::Departures;
 use crate::endpoint::Dialling;
 use crate::in_flight::InFlight;
@@ -44,7 +44,7 @@ struct NobodyCalls;
 /// The end of a connection's service.
 enum End {
     Lost(ConnectionError),
-    /// Its node cannot serve. The next connection is due at this time.
+    /// Its node cannot serve, or the client has moved to another cluster. The next connection is due at this time.
     Left(Instant),
 }
 
@@ -153,6 +153,7 @@ impl Lane {
         let (address, not_before) = (self.address.clone(), self.not_before);
         let Dialling {
             tls,
+            trust,
             credentials,
             silence,
             home,
@@ -171,25 +172,43 @@ impl Lane {
             .await?;
         let unresolved = || failed(names::late());
         let late = Undelivered::NotSent(Arc::new(unresolved()));
+        let patience = match home.cluster() {
+            None => names::FIRST_FRESH_TIMEOUT,
+            Some(_) => names::FRESH_TIMEOUT,
+        };
         let addresses = match self
-            .meanwhile(names::resolve(&address), unresolved, &late)
+            .meanwhile(names::resolve(&address, patience), unresolved, &late)
             .await?
         {
             Ok(addresses) => self.last_peer.into_iter().fold(addresses, Addresses::ending_with),
             Err(source) => return Ok(Err(failed(source))),
         };
+        let mut opening = Opening {
+            tls: tls.as_deref(),
+            trust,
+            token: None,
+            has_secret: credentials.is_some(),
+            cluster: home.expected(),
+        };
+        // The cluster is checked before it gets any credentials.
+        if home.is_in_doubt() {
+            let admitting = async {
+                let anonymous = Connection::open_one(&address, &addresses, opening, silence.connecting);
+                home.admit(anonymous.await?).await
+            };
+            match self.meanwhile(admitting, unconnected, expired).await? {
+                Ok(anonymous) if credentials.is_some() => opening.cluster = anonymous.cluster(),
+                outcome => return Ok(outcome),
+            }
+        }
         let open = |token: Option<Token>| {
-            let (address, addresses, tls, cluster) = (&address, &addresses, tls.as_deref(), home.expected());
+            let (address, addresses) = (&address, &addresses);
             async move {
-                Connection::open_one(
-                    address,
-                    addresses,
-                    tls,
-                    token.as_ref(),
-                    cluster,
-                    silence.connecting,
-                )
-                .await
+                let opening = Opening {
+                    token: token.as_ref(),
+                    ..opening
+                };
+                Connection::open_one(address, addresses, opening, silence.connecting).await
             }
         };
         let connecting = async {
@@ -243,7 +262,11 @@ impl Lane {
 
     /// Serves calls on a connection until it ends, and returns the reason of the end.
     async fn serve(&mut self, connection: &mut Connection) -> Result<End, NobodyCalls> {
+        let cluster = self.dialling.home.cluster();
         loop {
+            if !self.waiting.is_empty() && self.dialling.home.cluster() != cluster {
+                return Ok(End::Left(Instant::now()));
+            }
             if let Err(error) = self.send_waiting(connection) {
                 return Ok(End::Lost(error));
             }
@@ -448,7 +471,11 @@ impl Lane {
     }
 
     fn fail_waiting(&mut self, error: &Arc<ConnectionError>) {
-        let reason = match error.token_refusal() {
+        // A new client fails at once if it refuses an endpoint. One that has a cluster continues at the others.
+        let own_refusal = error
+            .own_refusal()
+            .filter(|_| self.dialling.home.cluster().is_none());
+        let reason = match error.token_refusal().or(own_refusal) {
             Some(failure) => Undelivered::Refused(failure),
             None => Undelivered::NotSent(Arc::clone(error)),
         };
@@ -489,6 +516,7 @@ mod tests {
         Dialling {
             connections: NonZeroUsize::MIN,
             tls: None,
+            trust: crate::connection::Trust::default(),
             credentials: None,
             silence,
             home: crate::home::Home::default(),

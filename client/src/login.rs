@@ -1,20 +1,15 @@
 //! Login by password. The password is exchanged for a token, which all connections of the client then use.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthError, AuthRequest, ErrorCode, Rejection, RejectionCode, Request, RequestId,
-    Response, Secret,
+    Answer, AuthAnswer, AuthError, AuthRequest, ErrorCode, Rejection, RejectionCode, Request, Response,
+    Secret,
 };
 use raftkv_tls::token::{TOKEN_PREFIX, Token};
-use tokio::time::timeout;
 
 use crate::connection::{Connection, ConnectionError};
 use crate::token::TokenSource;
-
-/// Maximum duration of a login. It can wait for a leader, and for the password checks of other clients.
-const LOGIN_TIME: Duration = Duration::from_secs(10);
 
 /// The secret with which a client identifies itself.
 #[derive(Clone, Debug)]
@@ -103,24 +98,12 @@ impl PasswordLogin {
             let address = address.clone();
             NotOpened::Failed(ConnectionError::Rejected { address, rejection })
         };
-        let password = self.password().clone();
-        if password.0.starts_with(TOKEN_PREFIX) && !connection.is_private() {
-            return Err(refused(
-                "the password is a token, which is sent only with TLS (--tls-ca) or to a loopback address",
-            ));
-        }
         let request = Request::Auth(Box::new(AuthRequest::Login {
             name: self.user.clone(),
-            password,
+            password: self.password().clone(),
         }));
-        connection
-            .enqueue(RequestId(1), LOGIN_TIME, &request)
-            .map_err(|failure| refused(&failure.message))?;
-        let Ok(response) = timeout(LOGIN_TIME, next_response(connection)).await else {
-            let after = LOGIN_TIME;
-            return Err(ConnectionError::Silent { address, after }.into());
-        };
-        let mut response = response?;
+        let answered = connection.exchange(&request).await?;
+        let mut response = answered.map_err(|failure| refused(&failure.message))?;
         match &mut response.outcome {
             Ok(Answer::Auth(answer)) => match &**answer {
                 AuthAnswer::LoginToken(Secret(text)) => text
@@ -144,15 +127,6 @@ impl PasswordLogin {
                 }
                 _ => Err(refused(&failure.message)),
             },
-        }
-    }
-}
-
-async fn next_response(connection: &mut Connection) -> Result<Response, ConnectionError> {
-    loop {
-        connection.drive().await?;
-        if let Some((_, response)) = connection.next_response()? {
-            return Ok(response);
         }
     }
 }

@@ -1,16 +1,17 @@
 //! Lookups of host names, shared by all clients of the process.
 //!
 //! A resolver needs seconds when its first name server is down, and fails while all are. So a lookup outlives the
-//! attempt that began it, and if its answer is late or missing, the last good one is used. Each lookup has a thread of its
-//! own: a runtime would wait for a blocking task when the program ends.
+//! attempt that began it, and if its answer is late or missing, the last good one is used. An answer that the name does
+//! not exist ends that. Each lookup has a thread of its own: a runtime would wait for a blocking task when the program ends.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, OnceLock};
 use std::time::Duration;
 
+use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use raftkv_protocol::Address;
 use raftkv_tls::{Addresses, RESOLUTION_TIMEOUT};
 use tokio::sync::watch;
@@ -19,7 +20,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::url::host_and_port;
 
 /// Time limit for a new answer if an older one is known.
-const FRESH_TIMEOUT: Duration = Duration::from_millis(100);
+pub(crate) const FRESH_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The same for a new client. It has no lease to lose, and the older answer, which another client got, can be of any age.
+pub(crate) const FIRST_FRESH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Limit on the names whose lookups have ended. Beyond it, the least recently used one is forgotten.
 const MAX_NAMES: usize = 1024;
@@ -35,6 +39,15 @@ struct Name {
     last_failure: Option<(io::ErrorKind, String)>,
     is_asked: bool,
     last_use: Option<std::time::Instant>,
+}
+
+impl Name {
+    fn at_port(&self, port: u16) -> impl Iterator<Item = SocketAddr> {
+        self.last_good.iter().copied().map(move |mut socket| {
+            socket.set_port(port);
+            socket
+        })
+    }
 }
 
 /// What an endpoint names.
@@ -61,8 +74,8 @@ pub(crate) fn late() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, message)
 }
 
-/// The addresses of an endpoint, in the order in which to try them.
-pub(crate) async fn resolve(address: &Address) -> io::Result<Addresses> {
+/// The addresses of an endpoint, in the order in which to try them. An older answer is used after `fresh_timeout`.
+pub(crate) async fn resolve(address: &Address, fresh_timeout: Duration) -> io::Result<Addresses> {
     let (host, port) = match Target::of(address)? {
         Target::Socket(socket) => return Ok(Addresses::new(vec![socket]).expect("one address")),
         Target::Host(host, port) => (host, port),
@@ -70,21 +83,30 @@ pub(crate) async fn resolve(address: &Address) -> io::Result<Addresses> {
     let is_known = has_addresses(&NAMES.borrow(), &host);
     ask(&host);
     let patience = if is_known {
-        FRESH_TIMEOUT
+        fresh_timeout
     } else {
         RESOLUTION_TIMEOUT
     };
     let _late = timeout(patience, until(|names| !is_asked(names, &host))).await;
     let names = NAMES.borrow();
     let name = names.get(&host).ok_or_else(late)?;
-    let mut found = name.last_good.clone();
-    found.iter_mut().for_each(|socket| socket.set_port(port));
-    Addresses::new(found).ok_or_else(|| match &name.last_failure {
+    Addresses::new(name.at_port(port).collect()).ok_or_else(|| match &name.last_failure {
         Some((kind, cause)) => {
             io::Error::new(*kind, format!("the lookup of the host name has failed: {cause}"))
         }
         None => late(),
     })
+}
+
+/// The `host:port` of an endpoint, and the addresses that are known for it.
+pub(crate) fn spellings(address: &Address) -> Vec<String> {
+    let mut spellings = vec![host_and_port(address)];
+    if let Ok(Target::Host(host, port)) = Target::of(address)
+        && let Some(name) = NAMES.borrow().get(&host)
+    {
+        spellings.extend(name.at_port(port).map(|socket| socket.to_string()));
+    }
+    spellings
 }
 
 fn has_addresses(names: &Names, host: &str) -> bool {
@@ -111,9 +133,24 @@ fn ask(host: &str) {
         return;
     }
     let asked = host.to_owned();
-    let look_up = move || note(&asked, (&*asked, 0).to_socket_addrs().map(Vec::from_iter));
-    if let Err(error) = std::thread::Builder::new().name("lookup".into()).spawn(look_up) {
+    let work = move || note(&asked, look_up(&asked));
+    if let Err(error) = std::thread::Builder::new().name("lookup".into()).spawn(work) {
         note(host, Err(error));
+    }
+}
+
+/// Returns no address if the name does not exist. The standard library cannot tell that from a failure of the resolver.
+fn look_up(host: &str) -> io::Result<Vec<SocketAddr>> {
+    let hints = AddrInfoHints {
+        socktype: SockType::Stream.into(),
+        ..AddrInfoHints::default()
+    };
+    match getaddrinfo(Some(host), None, Some(hints)) {
+        Ok(found) => found.map(|entry| Ok(entry?.sockaddr)).collect(),
+        Err(error) if matches!(error.kind(), LookupErrorKind::NoName | LookupErrorKind::NoData) => {
+            Ok(Vec::new())
+        }
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -138,7 +175,10 @@ fn note(host: &str, answer: io::Result<Vec<SocketAddr>>) {
         name.is_asked = false;
         match answer {
             Ok(found) if !found.is_empty() => name.last_good = found,
-            Ok(_) => name.last_failure = Some((io::ErrorKind::NotFound, "it has no address".to_owned())),
+            Ok(_) => {
+                name.last_good.clear();
+                name.last_failure = Some((io::ErrorKind::NotFound, "the name is not known".to_owned()));
+            }
             Err(error) => name.last_failure = Some((error.kind(), error.to_string())),
         }
     });

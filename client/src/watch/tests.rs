@@ -138,6 +138,7 @@ impl Cluster {
         let dialling = Dialling {
             connections: NonZeroUsize::new(connections).unwrap(),
             tls: None,
+            trust: crate::connection::Trust::default(),
             credentials: None,
             silence: SILENCE,
             home: crate::home::Home::default(),

@@ -177,17 +177,12 @@ fn key(number: u64) -> String {
 /// Opens the connections and distributes the watches over them.
 async fn begin_all(arguments: &WatchArguments, observed: &Rc<Observed>) -> Result<(), Trouble> {
     let address = Address::from(endpoints(&arguments.endpoints)[0].as_str());
-    let tls = arguments.tls.dialler();
-    let tls = tls.map_err(|error| Trouble::Usage(error.to_string()))?;
-    let token = arguments
-        .tls
-        .token()
-        .map_err(|error| Trouble::Usage(error.to_string()))?;
+    let dialler = arguments.tls.dialler();
+    let dialler = dialler.map_err(|error| Trouble::Usage(error.to_string()))?;
     let (watchers, connections) = (arguments.watchers.get(), arguments.connections.get());
     for connection in 0..connections {
         let numbers: Vec<u32> = (connection..watchers).step_by(connections as usize).collect();
-        let opened =
-            Connection::open_with_token(address.clone(), tls.as_ref(), token.as_ref(), PATIENCE).await;
+        let opened = dialler.open(address.clone(), None, PATIENCE).await;
         let opened = opened.map_err(|error| Trouble::Unavailable(error.to_string()))?;
         let spans = arguments.spans;
         let observed = observed.clone();

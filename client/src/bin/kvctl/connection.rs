@@ -1,6 +1,5 @@
 //! The options of every command, and the clients that they describe.
 
-pub(crate) mod clusters;
 pub(crate) mod each;
 pub(crate) mod lease_times;
 pub(crate) mod password;
@@ -11,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use raftkv_client::command_line::{TlsOptions, endpoints, parse_duration, parse_endpoint};
-use raftkv_client::{Client, ClientBuilder, Consistency, Error, Writes};
+use raftkv_client::{Client, ClientBuilder, ClusterId, Consistency, Error, Writes};
 
 use crate::output::Format;
 use password::LoginOptions;
@@ -40,9 +39,9 @@ pub(crate) struct Options {
     pub(crate) tls: TlsOptions,
     #[command(flatten)]
     pub(crate) login: LoginOptions,
-    /// The endpoints that remain after [`Options::restrict_to`].
+    /// The cluster and the endpoints of [`Options::restrict_to`].
     #[arg(skip)]
-    restricted: OnceLock<Vec<String>>,
+    restricted: OnceLock<(ClusterId, Vec<String>)>,
 }
 
 /// Consistency level, as it is spelt on the command line.
@@ -78,14 +77,23 @@ fn with_timeout(builder: ClientBuilder, timeout: Duration) -> ClientBuilder {
 impl Options {
     /// Returns the servers to connect to first.
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        endpoints(self.restricted.get().unwrap_or(&self.endpoints))
+        endpoints(
+            self.restricted
+                .get()
+                .map_or(&self.endpoints, |(_, remaining)| remaining),
+        )
     }
 
-    /// Makes the later clients use only these endpoints.
-    pub(crate) fn restrict_to(&self, endpoints: Vec<String>) {
+    /// Makes the later clients begin as clients of this cluster, and use only these endpoints.
+    pub(crate) fn restrict_to(&self, cluster: ClusterId, endpoints: Vec<String>) {
         self.restricted
-            .set(endpoints)
+            .set((cluster, endpoints))
             .expect("a command chooses its cluster once");
+    }
+
+    pub(crate) async fn require_one_cluster(&self) -> Result<(), Error> {
+        // The library checks the endpoints for each client.
+        Ok(())
     }
 
     /// Returns a client for one command. Somebody waits for the result, so the client tries every endpoint
@@ -114,7 +122,11 @@ impl Options {
     }
 
     fn builder(&self) -> ClientBuilder {
-        with_timeout(self.secured_builder().endpoints(self.endpoints()), self.timeout)
+        let builder = with_timeout(self.secured_builder().endpoints(self.endpoints()), self.timeout);
+        match self.restricted.get() {
+            Some((cluster, _)) => builder.home(*cluster),
+            None => builder,
+        }
     }
 
     /// Returns a builder with the certificates and the token or password, but without endpoints.

@@ -145,10 +145,6 @@ pub(crate) enum Trouble {
     LeaseLost { lease: LeaseId },
     #[error("no server can be reached: check --endpoints, and that the servers are running")]
     NobodyAnswers,
-    #[error(
-        "the endpoints belong to different clusters, so nothing was done. Repeat the command with those of one:{0}"
-    )]
-    SeveralClusters(String),
 }
 
 impl Trouble {
@@ -232,7 +228,6 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::NotAKey { .. }
             | Trouble::IncompleteInput { .. }
             | Trouble::NoGuard
-            | Trouble::SeveralClusters(_)
             | Trouble::Command { .. }
             | Trouble::ReadInput(_),
         ) => Exit::Usage,

@@ -1,11 +1,10 @@
 //! raftkv over its native protocol.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_client::command_line::TlsOptions;
+use raftkv_client::command_line::{Dialler, TlsOptions};
 use raftkv_client::connection::{Connection, ConnectionError};
 use raftkv_client::numbering::Numbers;
 use raftkv_client::{Address, Client, Consistency, Error as ClientError, ErrorCode, Failure, KeySpan};
@@ -13,8 +12,6 @@ use raftkv_protocol::{
     Answer, CheckedCommand, Command, Compare, Condition, Keys, Lifetime, Limits, Op, Previous, RangeRequest,
     Relation, Request, RequestId, Response, SessionId, Test, Txn,
 };
-use raftkv_tls::ClientTls;
-use raftkv_tls::token::Token;
 use thiserror::Error;
 
 use super::{Answered, Asked, CONNECT_TIMEOUT, Found, Session, Swapped, Target};
@@ -27,8 +24,9 @@ const SESSION_TTL_MS: u64 = 60_000;
 /// Cluster and the way in which it is used.
 pub(crate) struct Native {
     client: Client,
-    tls: Option<ClientTls>,
-    token: Option<Token>,
+    dialler: Dialler,
+    /// The cluster that has reported its version. All connections of the load must reach it.
+    cluster: Cell<Option<raftkv_client::ClusterId>>,
     endpoints: Vec<Address>,
     next: Cell<usize>,
     route: Route,
@@ -61,8 +59,8 @@ impl Native {
         let client = tls.apply(builder).build()?;
         Ok(Native {
             client,
-            token: tls.token()?,
-            tls: tls.dialler().map_err(|error| ClientError::Tls(Arc::new(error)))?,
+            dialler: tls.dialler()?,
+            cluster: Cell::new(None),
             endpoints: endpoints
                 .iter()
                 .map(|text| Address::from(text.as_str()))
@@ -79,7 +77,7 @@ impl Native {
 
     /// Returns the native address of the leader.
     pub(crate) async fn leader(&self) -> Result<Address, NativeError> {
-        let status = self.client.status().await?;
+        let status = self.client.checked_status().await?;
         let leads = status
             .members
             .iter()
@@ -104,17 +102,17 @@ impl Target for Native {
     type Session = NativeSession;
 
     async fn version(&self) -> Result<String, NativeError> {
-        Ok(self.client.status().await?.version)
+        let status = self.client.checked_status().await?;
+        self.cluster.set(status.cluster);
+        Ok(status.version)
     }
 
     async fn connect(&self) -> Result<NativeSession, NativeError> {
-        let mut connection = Connection::open_with_token(
-            self.address().await?,
-            self.tls.as_ref(),
-            self.token.as_ref(),
-            CONNECT_TIMEOUT,
-        )
-        .await?;
+        let address = self.address().await?;
+        let mut connection = self
+            .dialler
+            .open(address, self.cluster.get(), CONNECT_TIMEOUT)
+            .await?;
         let numbered = match self.writes {
             WriteOnce::AtMostOnce => None,
             WriteOnce::ExactlyOnce => Some(Numbered::new(open_session(&mut connection).await?)),

@@ -38,7 +38,6 @@ impl ClusterVersionArguments {
 }
 
 async fn raise(options: &Options) -> Result<Outcome, Trouble> {
-    options.require_one_cluster().await?;
     let version = options.client()?.raise_cluster_version().await?;
     output::write_change(&match options.output {
         Format::Text | Format::Table => format!("cluster version {version}\n").into_bytes(),
@@ -51,7 +50,7 @@ async fn raise(options: &Options) -> Result<Outcome, Trouble> {
 }
 
 async fn builds(options: &Options) -> Result<Vec<MemberAnswer<NodeInfo>>, Error> {
-    let members = options.client()?.status().await?.members;
+    let members = options.client()?.checked_status().await?.members;
     ask_members(
         options,
         &members,

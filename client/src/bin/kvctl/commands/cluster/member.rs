@@ -106,9 +106,6 @@ impl MemberArguments {
     }
 
     async fn act(&self, options: &Options) -> Result<Outcome, Trouble> {
-        if !matches!(self.action, Action::List) {
-            options.require_one_cluster().await?;
-        }
         let client = options.client()?;
         let members = match &self.action {
             Action::Set(set) => Some(set.run(&client).await?),
@@ -136,7 +133,7 @@ impl MemberArguments {
                 output::write(&printed(options.output, &members, &reservations))?;
             }
             Some(command @ MemberCommand::TransferLeader { .. }) => {
-                let before = client.status().await?.leader;
+                let before = client.checked_status().await?.leader;
                 let members = client.change_members(command).await?;
                 let leader = leader_after(&client, before).await;
                 output::write_change(&handed_over(options.output, leader.as_ref(), &members))?;

@@ -49,7 +49,7 @@ async fn start(options: &Options) -> Result<Outcome, Trouble> {
 }
 
 async fn status(options: &Options) -> Result<Outcome, Trouble> {
-    let members = options.client()?.status().await?.members;
+    let members = options.client()?.checked_status().await?.members;
     let nodes = ask_members(
         options,
         &members,

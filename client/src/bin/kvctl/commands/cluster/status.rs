@@ -20,7 +20,6 @@ use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;
 use crate::connection::Options;
-use crate::connection::clusters::is_fenced;
 use crate::connection::each::{ask_each, ask_each_with};
 use crate::outcome::{Outcome, Trouble};
 use crate::output::limits::InForce;
@@ -270,6 +269,11 @@ fn members(found: &[Found]) -> BTreeMap<String, Member> {
     named
         .map(|member| (member.name.to_string(), member.clone()))
         .collect()
+}
+
+fn is_fenced(status: &NodeStatus) -> bool {
+    let reason = status.not_ready_because.as_deref();
+    reason.is_some_and(|reason| Reason::Fenced.is_stated_by(reason))
 }
 
 /// Returns whether a node is a suspended copy of a member. It has the name and the role of that member, so only its

@@ -124,7 +124,7 @@ impl TopArguments {
         let mut top = match client.top(grouping).await {
             // The endpoint is too old. During an upgrade another member can answer.
             Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
-                let members = client.status().await?.members;
+                let members = client.checked_status().await?.members;
                 let answers = ask_members(options, &members, |node| async move { node.top(grouping).await });
                 let mut answers = answers.await?.into_iter();
                 answers.find_map(|answer| answer.outcome.ok()).ok_or(error)?

@@ -1,32 +1,46 @@
 //! The choice of the endpoints that an archiver uses.
 
+use raftkv_client::command_line::described_clusters;
+use raftkv_client::{Error, ErrorCode};
+
 use super::files::read_identity;
 use super::run::say;
 use super::storage::Storage;
 use crate::connection::Options;
-use crate::connection::clusters::Clusters;
 use crate::outcome::Trouble;
 
 /// Leaves out the endpoints of other clusters. An existing archive names its cluster, so a reused machine does not stop it.
 ///
 /// # Errors
-/// If the archive is new, and the endpoints belong to several clusters.
+/// If the archive is new, and the endpoints may belong to several clusters.
 pub(super) async fn choose(storage: &impl Storage, options: &Options) -> Result<(), Trouble> {
-    let clusters = Clusters::ask(options).await?;
-    let own = match read_identity(storage).await? {
-        Some(claim) => Some(claim.source.cluster),
-        None => clusters.only()?,
-    };
-    // If no endpoint can belong to its own cluster, the archiver reports what it finds instead.
-    let Some(endpoints) = own.and_then(|own| clusters.lasting_endpoints(own)) else {
+    let mut endpoints = options.endpoints();
+    if endpoints.len() == 1 {
         return Ok(());
+    }
+    let client = options.client()?;
+    let Some(claim) = read_identity(storage).await? else {
+        // The archiver deals with all other failures.
+        return match client.checked_status().await {
+            Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => {
+                Err(Error::Rejected(failure).into())
+            }
+            Ok(_) | Err(_) => Ok(()),
+        };
     };
-    let others = clusters.described(|cluster| Some(cluster) != own);
+    let mut others = client.clusters_of_endpoints().await;
+    others.remove(&claim.source.cluster);
+    endpoints.retain(|endpoint| !others.values().flatten().any(|other| other == endpoint));
+    // If no endpoint can belong to its own cluster, the archiver reports what it finds instead.
+    if endpoints.is_empty() {
+        return Ok(());
+    }
     if !others.is_empty() {
         say(&format!(
-            "warning: some endpoints belong to another cluster than this archive, and are not used. Remove them:{others}"
+            "warning: some endpoints belong to another cluster than this archive, and are not used. Remove them:{}",
+            described_clusters(&others)
         ));
     }
-    options.restrict_to(endpoints);
+    options.restrict_to(claim.source.cluster, endpoints);
     Ok(())
 }
