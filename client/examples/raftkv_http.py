@@ -3,14 +3,17 @@
 New programs use the library of docs/applications/python.md instead.
 
 It needs only the standard library. Keys must be text, and a record whose value is no text has `value_base64` in
-place of `value`. It reads the variables KVCTL_ENDPOINTS, KVCTL_TOKEN, KVCTL_TOKEN_FILE and KVCTL_TLS_*.
+place of `value`. It reads the variables KVCTL_ENDPOINTS, KVCTL_TOKEN, KVCTL_TOKEN_FILE, KVCTL_TLS_* and
+KVCTL_TRUSTED_NETWORK.
 """
 
+import ipaddress
 import json
 import logging
 import os
 import re
 import signal
+import socket
 import ssl
 import string
 import sys
@@ -24,7 +27,7 @@ from http.client import HTTPException, HTTPResponse
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError, URLError
-from urllib.parse import quote
+from urllib.parse import quote, urlsplit
 from urllib.request import Request, urlopen
 
 Json = dict[str, Any]
@@ -208,6 +211,7 @@ class Client:
         url = node + quote(path, safe=string.punctuation)
         request = Request(url, json.dumps(body).encode() if body else None, headers, method=method)
         if token := self._current_token():
+            _require_privacy(node)
             request.add_header("Authorization", f"Bearer {token}")
         answer: HTTPResponse = urlopen(request, timeout=seconds, context=self._tls)
         self._has_answer = True
@@ -263,6 +267,18 @@ def _is_in_queue(name: str, record: Json) -> bool:
     """Other keys can share the prefix of a lock. Clients of etcd write the id of their lease in shorter forms."""
     rest = record["key"].removeprefix(f"{name}/")
     return bool(re.fullmatch("-?[0-9a-f]+", rest)) and (len(rest) == 16 or "lease" in record)
+
+
+def _require_privacy(node: str) -> None:
+    if node.startswith("https:") or os.environ.get("KVCTL_TRUSTED_NETWORK", "").lower() in ("true", "1"):
+        return
+    if not all(
+        ipaddress.ip_address(found[4][0]).is_loopback for found in socket.getaddrinfo(urlsplit(node).hostname, 0)
+    ):
+        raise ValueError(
+            f"the token was not sent, because it would leave this machine unencrypted. Use https:// for {node}, or, if "
+            "nobody else can read this network, set KVCTL_TRUSTED_NETWORK=true"
+        )
 
 
 def _events(lines: Iterable[bytes]) -> Iterator[dict[str, str]]:

@@ -5,6 +5,7 @@
 //   CLUSTER_ADDRESSES   the IP addresses of the name cluster.test in their fixed order, separated by commas. Names below
 //                       it, such as db1.cluster.test, have the same.
 //   LOOKUP_DELAY_FILE   a file with the seconds that a lookup of these names takes. With a negative number, it then fails.
+//   NAME_DELETED_FILE   a file with 1 if these names no longer exist. That answer takes 0.2 s.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
@@ -50,6 +51,10 @@ int getaddrinfo(const char *name, const char *service, const struct addrinfo *hi
     long delay = number_in("LOOKUP_DELAY_FILE");
     sleep(labs(delay));
     if (delay < 0) return EAI_AGAIN;
+    if (number_in("NAME_DELETED_FILE")) {
+        usleep(200000);
+        return EAI_NONAME;
+    }
 
     struct addrinfo numeric = {.ai_flags = AI_NUMERICHOST, .ai_socktype = SOCK_STREAM};
     char list[256], *rest = list, *address;

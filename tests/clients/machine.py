@@ -24,7 +24,8 @@ class NameServers:
 
     def __init__(self, delay: int = 0) -> None:
         self._file = WORK / f"names{next(_numbers)}"
-        self.variables = with_name(1) | {"LOOKUP_DELAY_FILE": str(self._file)}
+        self._deleted = self._file.with_suffix(".deleted")
+        self.variables = with_name(1) | {"LOOKUP_DELAY_FILE": str(self._file), "NAME_DELETED_FILE": str(self._deleted)}
         self.answer_after(delay)
 
     def answer_after(self, seconds: int) -> None:
@@ -33,6 +34,9 @@ class NameServers:
 
     def fail_after(self, seconds: int) -> None:
         self.answer_after(-seconds)
+
+    def delete_names(self) -> None:
+        self._deleted.write_text("1")
 
 
 class Clock:

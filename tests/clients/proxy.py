@@ -56,12 +56,13 @@ class Proxy:
         """Selects connections that pass nothing more."""
         self.renewal_seconds = 0.0
         """The time for which each request that renews a lease is held back."""
-        self._addresses = addresses
+        self.addresses = addresses
+        """The address of each node, for new connections."""
         self._is_open = [asyncio.Event() for _ in addresses]
 
     async def start(self) -> None:
         self.resume()
-        self.urls = [await _listen(partial(self._serve, node)) for node in range(len(self._addresses))]
+        self.urls = [await _listen(partial(self._serve, node)) for node in range(len(self.addresses))]
 
     async def balancer(self) -> str:
         """Returns one URL for all nodes, like that of a Kubernetes service."""
@@ -72,6 +73,10 @@ class Proxy:
         """Serves each node at one of `HOSTS`, all with the same port. Returns the URL of the first."""
         port = int(free_address().rpartition(":")[2])
         return [await _listen(partial(self._serve, node), host, port) for node, host in enumerate(HOSTS)][0]
+
+    async def off_loopback(self) -> str:
+        """Returns a URL of the first node that looks remote to a client: Linux takes 0.0.0.0 for 127.0.0.1."""
+        return (await _listen(partial(self._serve, 0), "127.0.0.1")).replace("127.0.0.1", "0.0.0.0")
 
     def cut(self) -> None:
         for connection in self.connections:
@@ -101,7 +106,7 @@ class Proxy:
         return next(node for node, piece in reversed(self.latest) if text.encode() in piece)
 
     async def _serve(self, node: int, client: Reader, to_client: Writer) -> None:
-        server, to_server = await asyncio.open_connection(*self._addresses[node].split(":"))
+        server, to_server = await asyncio.open_connection(*self.addresses[node].split(":"))
         self.connections.append(connection := Connection(node, (to_client, to_server)))
         await asyncio.gather(self._pass(connection, client, to_server), self._pass(connection, server, to_client))
 

@@ -16,6 +16,10 @@ class Reusable(Protocol):
 Pooled = TypeVar("Pooled", bound=Reusable)
 
 
+def _bracketed(host: str) -> str:
+    return f"[{host}]" if ":" in host else host
+
+
 class Endpoint(Generic[Pooled]):
     """A URL with its idle connections. Each change of its state is one atomic operation, so threads can share it."""
 
@@ -25,11 +29,16 @@ class Endpoint(Generic[Pooled]):
         self.host = (parts.hostname or "").encode("idna").decode()
         self.name = name_of(self.host)
         self.port = parts.port or (443 if self.is_secure else 80)
-        host = f"[{self.host}]" if ":" in self.host else self.host
+        host = _bracketed(self.host)
         self.authority = f"{host}:{parts.port}" if parts.port else host
         self.path = quote(parts.path, safe="/%:")
         self._idle: deque[Pooled] = deque()
         self._failed_at: dict[Address, float] = {}
+
+    def spellings(self) -> set[str]:
+        """Returns its `host:port`, and the addresses that are known for it."""
+        hosts = [self.host, *(address[0] for _, address in self.name.at_port(self.port))]
+        return {f"{_bracketed(host)}:{self.port}" for host in hosts}
 
     def take_idle(self) -> Pooled | None:
         while connection := self._pop():

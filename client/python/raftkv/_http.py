@@ -47,13 +47,14 @@ class Request:
     """The caller has chosen the key, so it must outlast the call."""
     is_repeatable_write: bool = False
     """A write that is safe to repeat without a key."""
+    is_anonymous: bool = False
 
     def encode(self, authority: str, base_path: str, settings: Settings) -> bytes:
         body = b"" if self.body is None else json.dumps(self.body).encode()
         fields = {
             "Host": authority,
             "User-Agent": "raftkv-python",
-            "Authorization": settings.login and settings.login(),
+            "Authorization": settings.login() if settings.login and not self.is_anonymous else None,
             "Idempotency-Key": self.idempotency_key,
             "Last-Event-ID": self.last_event_id,
         }

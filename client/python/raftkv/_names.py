@@ -1,10 +1,12 @@
 """Lookups of host names, shared by all clients of the process.
 
 A resolver needs seconds when its first name server is down, and fails while all are. So a lookup has a thread of its
-own and outlives the attempt that began it. If its answer is late or missing, the last good one is used.
+own and outlives the attempt that began it. If its answer is late or missing, the last good one is used. An answer
+that the name does not exist ends that.
 """
 
 import functools
+import ipaddress
 import os
 import socket
 import threading
@@ -18,6 +20,15 @@ Address = tuple[int, tuple[Any, ...]]
 
 # The time limit for a new answer if an older one is known.
 FRESH_SECONDS = 0.1
+# The same for a new client. It has no lease to lose, and the older answer, which another client got, can be of any age.
+FIRST_FRESH_SECONDS = 1
+# Not all systems have the second code.
+NO_SUCH_NAME = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
+
+
+def is_loopback(address: Address) -> bool:
+    ip = ipaddress.ip_address(address[1][0])
+    return (getattr(ip, "ipv4_mapped", None) or ip).is_loopback
 
 
 class Lookup:
@@ -68,16 +79,18 @@ class Name:
                 lookup.has_ended = True
         return lookup
 
-    def patience(self, lookup: Lookup, deadline: float) -> float:
+    def patience(self, lookup: Lookup, deadline: float, *, is_new_client: bool) -> float:
         """Returns the seconds for which an attempt with this deadline should wait for the lookup."""
-        now = time.monotonic()
-        return min(lookup.begun + FRESH_SECONDS - now, (deadline - now) / 2) if self._found else deadline - now
+        now, fresh = time.monotonic(), FIRST_FRESH_SECONDS if is_new_client else FRESH_SECONDS
+        return min(lookup.begun + fresh - now, (deadline - now) / 2) if self._found else deadline - now
 
     def _look_up(self, lookup: Lookup) -> None:
         try:
             self._found = self._addresses(0)
         except OSError as error:
             lookup.error = error
+            if isinstance(error, socket.gaierror) and error.errno in NO_SUCH_NAME:
+                self._found = []
         finally:
             lookup.has_ended = True
             for wake in lookup.waiters.copy():

@@ -1,6 +1,5 @@
 """Endpoints, TLS and logins, from arguments or from the variables of kvctl. No message repeats a secret."""
 
-import ipaddress
 import math
 import os
 import re
@@ -25,6 +24,8 @@ class Settings:
     tls: Tls | None
     login: Login | None
     timeout: float
+    is_network_trusted: bool = False
+    has_default_urls: bool = False
 
     @property
     def has_login_files(self) -> bool:
@@ -34,6 +35,19 @@ class Settings:
 
 def _variable(name: str) -> str | None:
     return os.environ.get(f"KVCTL_{name}") or None
+
+
+def are_defaults(endpoints: str | Sequence[str] | None) -> bool:
+    return endpoints is None and not _variable("ENDPOINTS")
+
+
+def trusts_network(given: bool | None) -> bool:
+    if given is None:
+        return (_variable("TRUSTED_NETWORK") or "").lower() in ("true", "1")
+    # The text "false" must not turn it on.
+    if not isinstance(given, bool):
+        raise TypeError(f"trusted_network must be True or False, not {given!r}")
+    return given
 
 
 def positive_seconds(name: str, seconds: float) -> float:
@@ -102,9 +116,7 @@ def tls_of(endpoints: list[str], ca: File | None, cert: File | None, key: File |
     return Tls(ca, cert, key)
 
 
-def login_of(
-    endpoints: list[str], token: str | None, token_file: File | None, user: str | None, password: str | None
-) -> Login | None:
+def login_of(token: str | None, token_file: File | None, user: str | None, password: str | None) -> Login | None:
     if [token, token_file, user].count(None) < 2:
         raise ValueError("token, token_file and user exclude each other: give one")
     if token is None and token_file is None and user is None:
@@ -112,8 +124,6 @@ def login_of(
         if password is None:
             token, token_file = _variable("TOKEN"), _variable("TOKEN_FILE")
     if token is not None or token_file is not None:
-        if exposed := [url for url in endpoints if url.startswith("http:") and not _is_loopback(url)]:
-            raise ValueError(f"a token is sent only over TLS or to a loopback address: use https:// for {exposed[0]}")
         if token is None and token_file is not None:
             return _TokenFile(token_file)
         field = _bearer(token or "")
@@ -124,13 +134,6 @@ def login_of(
     else:
         return None
     return lambda: field
-
-
-def _is_loopback(url: str) -> bool:
-    host = urlsplit(url).hostname or ""
-    with suppress(ValueError):
-        return ipaddress.ip_address(host).is_loopback
-    return host == "localhost"
 
 
 def _bearer(token: str) -> str:

@@ -1,19 +1,24 @@
 // Lookups of host names, shared by all clients of the process.
 //
 // A resolver needs seconds when its first name server is down, and fails while all are. So a lookup outlives the
-// attempt that began it, and if its answer is late or missing, the last good one is used.
+// attempt that began it, and if its answer is late or missing, the last good one is used. An answer that the name does
+// not exist ends that.
 
-import { ADDRCONFIG, lookup, type LookupAddress } from 'node:dns';
+import { ADDRCONFIG, lookup, NOTFOUND, type LookupAddress } from 'node:dns';
 import { isIP } from 'node:net';
 
 /** The time limit for a new answer if an older one is known. */
 const FRESH_MS = 100;
 
+/** The same for a new client. It has no lease to lose, and the older answer can be of any age. */
+const FIRST_FRESH_MS = 1000;
+
 interface Lookup {
   /** Resolves with the failure, if there is one. */
   ended: Promise<Error | null>;
-  /** Resolves at the end, or after `FRESH_MS`. */
-  endedOrLate: Promise<unknown>;
+  /** Resolve after `FRESH_MS` and `FIRST_FRESH_MS`. */
+  late: Promise<unknown>;
+  lateForNewClient: Promise<unknown>;
 }
 
 const MAX_NAMES = 1024;
@@ -53,15 +58,20 @@ export class Name {
     if (!this.#wasAsked) this.#ask();
   }
 
+  /** The last good answer, which is empty before the first one. */
+  get known(): LookupAddress[] {
+    return [...this.#found];
+  }
+
   /** Returns at least one address, or throws. */
-  async addresses(): Promise<LookupAddress[]> {
-    const { ended, endedOrLate } = this.#ask();
+  async addresses({ isNewClient }: { isNewClient: boolean }): Promise<LookupAddress[]> {
+    const { ended, late, lateForNewClient } = this.#ask();
+    await Promise.race([ended, isNewClient ? lateForNewClient : late]);
     if (this.isUnknown) {
       const error = await ended;
       if (this.isUnknown) throw new Error(`the lookup of the host name has failed: ${error?.message ?? 'no address'}`);
     }
-    await endedOrLate;
-    return [...this.#found];
+    return this.known;
   }
 
   #ask(): Lookup {
@@ -71,10 +81,11 @@ export class Name {
     const ended = new Promise<Error | null>(resolve => {
       lookup(this.#host, { all: true, hints }, (error, found) => {
         if (!error && found.length > 0) this.#found = found;
+        if (error?.code === NOTFOUND) this.#found = [];
         resolve(error);
       });
     }).finally(() => (this.#running = undefined));
-    const late = new Promise(resolve => setTimeout(resolve, FRESH_MS).unref());
-    return (this.#running = { ended, endedOrLate: Promise.race([ended, late]) });
+    const after = (ms: number) => new Promise(resolve => setTimeout(resolve, ms).unref());
+    return (this.#running = { ended, late: after(FRESH_MS), lateForNewClient: after(FIRST_FRESH_MS) });
   }
 }

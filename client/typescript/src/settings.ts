@@ -20,6 +20,8 @@ export interface ClientOptions {
   tokenFile?: string;
   user?: string;
   password?: string;
+  /** Sends the token or password to other machines without TLS. Only for a network that nobody else can read. */
+  trustedNetwork?: boolean;
   /** A PEM file with the trusted authorities. */
   tlsCa?: string;
   /** A PEM file with the certificate of the client. The three PEM files are read again when they change. */
@@ -34,11 +36,13 @@ export interface ClientOptions {
 
 export interface Settings {
   urls: string[];
+  hasDefaultUrls: boolean;
   timeoutMs: number;
   log: Logger;
   certificates: Certificates | undefined;
   login: Login | undefined;
   isLoginReplaceable: boolean;
+  isNetworkTrusted: boolean;
 }
 
 interface Login {
@@ -47,7 +51,8 @@ interface Login {
   isFromFile: boolean;
 }
 
-const OPTIONS = 'endpoints timeoutMs token tokenFile user password tlsCa tlsCert tlsKey logger'.split(' ');
+const OPTIONS =
+  'endpoints timeoutMs token tokenFile user password trustedNetwork tlsCa tlsCert tlsKey logger'.split(' ');
 
 const LOCAL_NODES = 'http://localhost:8080,http://localhost:8081,http://localhost:8082';
 
@@ -66,10 +71,19 @@ export function settingsOf(options: ClientOptions): Settings {
   const urls = endpointsOf(options);
   const timeoutMs = duration('timeoutMs', options.timeoutMs ?? 10_000);
   const certificates = tlsOf(urls, options, log);
-  const login = loginOf(urls, options);
+  const login = loginOf(options);
   // Without a token or a password, the certificate is the login.
   const isLoginReplaceable = login?.isFromFile ?? Boolean(options.tlsCert ?? variable('TLS_CERT', options));
-  return { urls, timeoutMs, log, certificates, login, isLoginReplaceable };
+  const hasDefaultUrls = (options.endpoints ?? variable('ENDPOINTS', options)) === undefined;
+  const isNetworkTrusted = trustsNetwork(options);
+  return { urls, hasDefaultUrls, timeoutMs, log, certificates, login, isLoginReplaceable, isNetworkTrusted };
+}
+
+function trustsNetwork(options: ClientOptions): boolean {
+  const { trustedNetwork = /^(true|1)$/i.test(variable('TRUSTED_NETWORK', options) ?? '') } = options;
+  // The text 'false' must not turn it on.
+  if (typeof trustedNetwork !== 'boolean') throw new TypeError('trustedNetwork must be true or false');
+  return trustedNetwork;
 }
 
 function variable(name: string, { variables = process.env }: ClientOptions): string | undefined {
@@ -151,7 +165,7 @@ function pem(setting: string, file: string | undefined): string | undefined {
   return text;
 }
 
-function loginOf(endpoints: string[], options: ClientOptions): Login | undefined {
+function loginOf(options: ClientOptions): Login | undefined {
   let { token, tokenFile, user } = options;
   const given = [token, tokenFile, user].filter(setting => setting !== undefined).length;
   if (given > 1) throw new TypeError('token, tokenFile and user exclude each other: give one');
@@ -163,9 +177,6 @@ function loginOf(endpoints: string[], options: ClientOptions): Login | undefined
   }
   let field: string;
   if (token !== undefined || tokenFile !== undefined) {
-    const exposed = endpoints.find(url => url.startsWith('http:') && !isLoopback(url));
-    if (exposed)
-      throw new TypeError(`a token is sent only over TLS or to a loopback address: use https:// for ${exposed}`);
     if (token === undefined && tokenFile !== undefined) {
       return { field: fromFile(resolve(tokenFile)), isFromFile: true };
     }
@@ -178,10 +189,6 @@ function loginOf(endpoints: string[], options: ClientOptions): Login | undefined
     return undefined;
   }
   return { field: () => field, isFromFile: false };
-}
-
-function isLoopback(url: string): boolean {
-  return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(new URL(url).hostname);
 }
 
 function bearer(token: string): string {

@@ -3,6 +3,7 @@
 import { once, setMaxListeners } from 'node:events';
 import * as http from 'node:http';
 import * as https from 'node:https';
+import type { Socket } from 'node:net';
 import { buffer } from 'node:stream/consumers';
 import type { TLSSocket } from 'node:tls';
 
@@ -11,6 +12,7 @@ import { refusalOfCertificate } from './certificates.js';
 import { isError, parse, stringify } from './documents.js';
 import { Endpoint, type Route } from './endpoint.js';
 import { Closed, messageOf, OutcomeUnknown, RaftkvError, Refused } from './errors.js';
+import { Home } from './home.js';
 import { Limiter } from './limiter.js';
 import type { Logger } from './log.js';
 import type { Settings } from './settings.js';
@@ -45,6 +47,7 @@ export class Transport {
   /** Whether the token or the certificate is in a file, where a new one can appear. */
   readonly isLoginReplaceable: boolean;
   readonly #settings: Settings;
+  readonly #home: Home;
   readonly #calls = new Limiter();
   readonly #upkeep = new Limiter();
   readonly #outgoing = new Set<http.ClientRequest>();
@@ -52,7 +55,8 @@ export class Transport {
   #isClosing = false;
 
   constructor(settings: Settings) {
-    this.endpoints = settings.urls.map(url => new Endpoint(url));
+    this.#home = new Home(this, settings);
+    this.endpoints = settings.urls.map(url => new Endpoint(url, this.#home));
     this.timeoutMs = settings.timeoutMs;
     this.log = settings.log;
     this.isLoginReplaceable = settings.isLoginReplaceable;
@@ -122,27 +126,27 @@ export class Transport {
   async *send(route: Route, request: Request, limitMs: number, isStream = false): AsyncGenerator<Buffer> {
     const { method, path, query = {}, body, signal } = request;
     signal?.throwIfAborted();
-    if (this.#isClosing && method !== 'DELETE') throw new Closed(CLOSED);
-    const { url, isTls } = route.endpoint;
+    if (this.#isClosing && method !== 'DELETE' && !route.isProbe) throw new Closed(CLOSED);
+    const { url, isTls, name, host } = route.endpoint;
+    // The addresses of a name are checked in its lookup.
+    if (!name && !route.isProbe) this.#home.keepPrivate(route.endpoint, [{ address: host }]);
     const text = body && stringify(body);
-    const options = { method, headers: this.#headers(request), agent: route.agent };
+    const options = { method, headers: route.isProbe ? {} : this.#headers(request), agent: route.agent };
     const outgoing = (isTls ? https : http).request(`${url}${path}?${encode(query)}`, options);
     this.#outgoing.add(outgoing);
     let [isSent, isSilence] = [false, false];
     outgoing.on('error', () => undefined);
-    outgoing.once('socket', socket => {
-      route.address = socket.remoteAddress;
-      if (!socket.connecting) return void (isSent = true);
-      socket.once('lookup', (_, address) => (route.address = address));
-      socket.once('connect', () => (route.address = socket.remoteAddress));
-      socket.once(isTls ? 'secureConnect' : 'connect', () => (isSent = true));
-    });
     const abort = () => outgoing.destroy(new Error('aborted'));
     const arm = () => setTimeout(() => ((isSilence = true), abort()), limitMs);
     let timer = arm();
     signal?.addEventListener('abort', abort);
     try {
-      const [response] = (await once(outgoing.end(text), 'response')) as [http.IncomingMessage];
+      const answered = once(outgoing, 'response');
+      // Nothing is sent before `end`. Until then, `answered` brings the errors of the connection.
+      await Promise.race([answered, this.#connect(outgoing, route, limitMs)]);
+      isSent = true;
+      outgoing.end(text);
+      const [response] = (await answered) as [http.IncomingMessage];
       if (response.statusCode !== 200) throw errorOf(url, response.statusCode ?? 0, await buffer(response));
       for await (const chunk of response) {
         // The time that the reader takes is no silence of the node.
@@ -157,7 +161,7 @@ export class Transport {
       const isDistrust = !isSent && Boolean((outgoing.socket as TLSSocket | null)?.authorizationError);
       let cause = `${isSent ? 'the connection has ended' : 'no connection'}: ${messageOf(error)}`;
       if (isSilence) cause = isSent ? 'no answer in time' : 'no connection in time';
-      if (isSilence && route.endpoint.name?.isUnknown)
+      if (isSilence && name?.isUnknown)
         cause = 'the lookup of the host name has not been answered; check the name servers';
       if (isDistrust)
         cause = `the certificate is not trusted: ${messageOf(error)}; check tlsCa (KVCTL_TLS_CA) and the host name`;
@@ -165,10 +169,23 @@ export class Transport {
       const isWhole = isSent && (error as NodeJS.ErrnoException).syscall !== 'write';
       throw new Failure(cause, { isUncertain: isWhole, isSilence, isDistrust });
     } finally {
+      if (!isSent) abort();
       clearTimeout(timer);
       signal?.removeEventListener('abort', abort);
       this.#outgoing.delete(outgoing);
     }
+  }
+
+  /** Resolves when the request has a connection that it may use. */
+  async #connect(outgoing: http.ClientRequest, route: Route, limitMs: number): Promise<void> {
+    const [socket] = (await once(outgoing, 'socket')) as [Socket];
+    route.address = socket.remoteAddress;
+    if (socket.connecting) {
+      socket.once('lookup', (_, address) => (route.address = address));
+      socket.once('connect', () => (route.address = socket.remoteAddress));
+      await once(socket, route.endpoint.isTls ? 'secureConnect' : 'connect');
+    }
+    if (!route.isProbe) await this.#home.admit(route.endpoint, socket, limitMs);
   }
 
   #headers({ body, idempotencyKey, isKeyNamed, lastEventId }: Request): http.OutgoingHttpHeaders {

@@ -24,6 +24,7 @@ interface Command {
   until_revision?: string;
   ago?: number;
   all?: boolean;
+  trusted_network?: boolean;
   apply?: boolean;
   force?: boolean;
   by?: string;
@@ -72,14 +73,14 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
   const keep = (handle: unknown) => void handles.set(id, handle);
   switch (command.op) {
     case 'connect': {
-      const { endpoints, token, user, password } = command;
+      const { endpoints, token, user, password, trusted_network: trustedNetwork } = command;
       const files = {
         tokenFile: command.token_file,
         tlsCa: command.tls_ca,
         tlsCert: command.tls_cert,
         tlsKey: command.tls_key,
       };
-      return keep(new Client({ endpoints, timeoutMs, token, user, password, ...files }));
+      return keep(new Client({ endpoints, timeoutMs, token, user, password, trustedNetwork, ...files }));
     }
     case 'start_node': {
       const node = await startNode();

@@ -66,7 +66,6 @@ async def invalid_settings_are_explained_without_secrets(t: Trial) -> None:
         ({"endpoints": []}, "is empty"),
         ({"endpoints": ["http://localhost:8080", ""]}, "remove the extra comma"),
         ({"endpoints": ["http://alice:s3cret@localhost:8080"]}, "contains a login"),
-        ({"endpoints": ["http://node.invalid"], "token": "s3cret"}, "only over TLS"),
         ({"token": "s3cret\r\nX: y"}, "invalid characters"),
         ({"token_file": "s3cret"}, "cannot be read"),
         ({"token": "s3cret", "user": "alice"}, "exclude each other"),

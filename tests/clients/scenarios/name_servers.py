@@ -72,6 +72,17 @@ async def a_failed_lookup_is_named(t: Trial) -> None:
     assert "lookup of the host name" in error.message, error
 
 
+@Scenario(tries=3)
+async def a_deleted_name_loses_its_addresses(t: Trial) -> None:
+    driver = await Driver.start(t.language, (names := NameServers()).variables)
+    await (await driver.connect(endpoints=with_names(t)[:1])).set(key=t.key("before"), value="")
+    names.delete_names()
+    client = await driver.connect(endpoints=with_names(t)[:1], timeout=4)
+    error = await fails(client.set(key=t.key("after"), value=""), "Unavailable")
+    assert "lookup of the host name" in error.message, error
+    assert list(await t.read()) == ["before"]
+
+
 @Scenario(("rust",), tries=3)
 async def kvctl_outlasts_a_slow_lookup_unless_it_has_a_timeout(t: Trial) -> None:
     endpoints, slow = f"--endpoints={','.join(with_names(t))}", NameServers(FALLBACK_SECONDS).variables

@@ -6,7 +6,7 @@ import time
 from contextlib import suppress
 
 from .._endpoint import Endpoint
-from .._http import Failure
+from .._http import Failure, Response
 from .._names import Address
 from .._tls import Tls, distrust_of
 from . import runtime
@@ -24,6 +24,9 @@ class AsyncConnection:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._session: ssl.SSLObject | None = None
         self._used_at = time.monotonic()
+        self.is_admitted = False
+        self.cluster: str | None = None
+        """The cluster that the client had when it admitted the connection."""
 
     def close(self) -> None:
         self._socket.close()
@@ -70,6 +73,12 @@ class AsyncConnection:
         self._used_at = time.monotonic()
         return data
 
+    async def read_body(self, response: Response, deadline: float) -> bytes:
+        """Receives the rest of an answer."""
+        while not response.is_complete:
+            response.feed(await self.receive(deadline))
+        return response.take_body()
+
     async def _read(self, deadline: float) -> bytes:
         return await runtime.receive(self._socket, READ_BYTES, deadline - time.monotonic())
 
@@ -103,9 +112,11 @@ class AsyncConnection:
                 await self._exchange_records(deadline)
 
 
-async def connect(endpoint: Endpoint[AsyncConnection], tls: Tls | None, deadline: float) -> AsyncConnection:
+async def connect(
+    endpoint: Endpoint[AsyncConnection], addresses: list[Address], tls: Tls | None, deadline: float
+) -> AsyncConnection:
     """Tries the addresses of the endpoint's name, beginning with those that have not failed."""
-    addresses = endpoint.in_order(await _resolve(endpoint, deadline))
+    addresses = endpoint.in_order(addresses)
     try:
         for address in addresses[:-1]:
             with suppress(OSError):
@@ -119,12 +130,13 @@ async def connect(endpoint: Endpoint[AsyncConnection], tls: Tls | None, deadline
         raise Failure(distrust or f"no connection: {error}", is_distrust=bool(distrust)) from None
 
 
-async def _resolve(endpoint: Endpoint[AsyncConnection], deadline: float) -> list[Address]:
+async def resolve(endpoint: Endpoint[AsyncConnection], deadline: float, *, is_new_client: bool) -> list[Address]:
     if lookup := endpoint.name.ask():
         changed = runtime.Signal()
         lookup.waiters.add(wake := changed.notifier_for_threads())
         try:
-            await changed.wait_for(lambda: lookup.has_ended, endpoint.name.patience(lookup, deadline))
+            patience = endpoint.name.patience(lookup, deadline, is_new_client=is_new_client)
+            await changed.wait_for(lambda: lookup.has_ended, patience)
         finally:
             lookup.waiters.discard(wake)
     if addresses := endpoint.name.at_port(endpoint.port):

@@ -17,7 +17,8 @@ from .._keys import Json
 from .._queue import Queue
 from .._settings import Settings
 from . import runtime
-from .connection import AsyncConnection, connect
+from .connection import AsyncConnection
+from .home import AsyncHome
 
 # Further calls wait, so that a burst does not use up the connections of a node.
 PARALLEL_CALLS = 64
@@ -41,6 +42,7 @@ class AsyncTransport:
         self.settings = settings
         self.endpoints = [Endpoint[AsyncConnection](url) for url in settings.urls]
         """In the order of preference."""
+        self._home = AsyncHome(settings, self.endpoints)
         self.mutex = threading.RLock()
         """Guards the mirrors and `queues`. Nobody waits for a node while holding it."""
         self.queues: dict[str, Queue] = {}
@@ -115,7 +117,7 @@ class AsyncTransport:
                 endpoint, begun, deadline = self.endpoints[0], Moment(), attempts.next_deadline()
                 try:
                     async with self.attempt(endpoint, request, attempts, deadline) as (connection, response):
-                        return document_of(await _read_body(connection, response, deadline)), begun
+                        return document_of(await connection.read_body(response, deadline)), begun
                 except Failure as failure:
                     is_uncertain |= failure.is_uncertain
                     pause = attempts.pause_after(endpoint.url, failure)
@@ -137,12 +139,13 @@ class AsyncTransport:
             raise Closed("the client is closed")
         connection, response = endpoint.take_idle(), Response()
         try:
-            connection = connection or await self._connect(endpoint, deadline)
+            connection = connection or await self._home.connect(endpoint, deadline)
+            connection = await self._home.admit(endpoint, connection, deadline)
             await connection.send(request.encode(endpoint.authority, endpoint.path, self.settings), deadline)
             while not response.status:
                 response.feed(await connection.receive(deadline))
             if response.status != 200:
-                error = error_of(endpoint.url, response.status, await _read_body(connection, response, deadline))
+                error = error_of(endpoint.url, response.status, await connection.read_body(response, deadline))
                 raise self._unless_curable(error, attempts)
             yield connection, response
         except Failure as failure:
@@ -162,20 +165,8 @@ class AsyncTransport:
             elif connection:
                 connection.close()
 
-    async def _connect(self, endpoint: Endpoint[AsyncConnection], deadline: float) -> AsyncConnection:
-        for other in self.endpoints:
-            if other.name is not endpoint.name:
-                other.name.prepare()
-        return await connect(endpoint, self.settings.tls, deadline)
-
     def _unless_curable(self, error: Failure | Error, attempts: Attempts) -> Failure | Error:
         is_refused_login = isinstance(error, AccessDenied) and error.code == "unauthenticated"
         if is_refused_login and attempts.is_persistent and self.settings.has_login_files:
             return Failure(str(error), error.code)
         return error
-
-
-async def _read_body(connection: AsyncConnection, response: Response, deadline: float) -> bytes:
-    while not response.is_complete:
-        response.feed(await connection.receive(deadline))
-    return response.take_body()

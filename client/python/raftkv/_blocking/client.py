@@ -24,7 +24,7 @@ from .._keys import (
 )
 from .._queue import leader_of, prefix_of
 from .._records import Change, Leader, Listing, Record, Token, Undone, change_of, record_of
-from .._settings import Settings, endpoints_of, login_of, positive_seconds, tls_of
+from .._settings import Settings, are_defaults, endpoints_of, login_of, positive_seconds, tls_of, trusts_network
 from .._tls import File
 from .._txn import Check, Op, TxnResult, op_result_of, txn_request
 from . import runtime
@@ -50,6 +50,7 @@ class Client:
         token_file: File | None = None,
         user: str | None = None,
         password: str | None = None,
+        trusted_network: bool | None = None,
         tls_ca: File | None = None,
         tls_cert: File | None = None,
         tls_key: File | None = None,
@@ -58,12 +59,14 @@ class Client:
 
         `timeout` limits each request with its retries. A missing argument comes from kvctl's variable, such as
         `KVCTL_ENDPOINTS` or `KVCTL_TOKEN_FILE`. The default endpoints are those of `raftkv dev`. The token file and the
-        files for TLS can be replaced while the program runs.
+        files for TLS can be replaced while the program runs. With `trusted_network`, the token or password is sent to
+        other machines even without TLS.
         """
         urls = endpoints_of(endpoints, has_tls_files=bool(tls_ca or tls_cert))
         tls = tls_of(urls, tls_ca, tls_cert, tls_key)
-        login = login_of(urls, token, token_file, user, password)
-        self._begin(Settings(urls, tls, login, positive_seconds("timeout", timeout)))
+        login = login_of(token, token_file, user, password)
+        timeout = positive_seconds("timeout", timeout)
+        self._begin(Settings(urls, tls, login, timeout, trusts_network(trusted_network), are_defaults(endpoints)))
 
     @classmethod
     def _without_variables(cls, url: str) -> Self:

@@ -7,7 +7,7 @@ import time
 from contextlib import suppress
 
 from .._endpoint import Endpoint
-from .._http import Failure
+from .._http import Failure, Response
 from .._names import Address
 from .._tls import Tls, distrust_of
 from . import runtime
@@ -25,6 +25,9 @@ class Connection:
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._session: ssl.SSLObject | None = None
         self._used_at = time.monotonic()
+        self.is_admitted = False
+        self.cluster: str | None = None
+        """The cluster that the client had when it admitted the connection."""
 
     def close(self) -> None:
         self._socket.close()
@@ -71,6 +74,12 @@ class Connection:
         self._used_at = time.monotonic()
         return data
 
+    def read_body(self, response: Response, deadline: float) -> bytes:
+        """Receives the rest of an answer."""
+        while not response.is_complete:
+            response.feed(self.receive(deadline))
+        return response.take_body()
+
     def _read(self, deadline: float) -> bytes:
         return runtime.receive(self._socket, READ_BYTES, deadline - time.monotonic())
 
@@ -104,9 +113,9 @@ class Connection:
                 self._exchange_records(deadline)
 
 
-def connect(endpoint: Endpoint[Connection], tls: Tls | None, deadline: float) -> Connection:
+def connect(endpoint: Endpoint[Connection], addresses: list[Address], tls: Tls | None, deadline: float) -> Connection:
     """Tries the addresses of the endpoint's name, beginning with those that have not failed."""
-    addresses = endpoint.in_order(_resolve(endpoint, deadline))
+    addresses = endpoint.in_order(addresses)
     try:
         for address in addresses[:-1]:
             with suppress(OSError):
@@ -120,12 +129,13 @@ def connect(endpoint: Endpoint[Connection], tls: Tls | None, deadline: float) ->
         raise Failure(distrust or f"no connection: {error}", is_distrust=bool(distrust)) from None
 
 
-def _resolve(endpoint: Endpoint[Connection], deadline: float) -> list[Address]:
+def resolve(endpoint: Endpoint[Connection], deadline: float, *, is_new_client: bool) -> list[Address]:
     if lookup := endpoint.name.ask():
         changed = runtime.Signal()
         lookup.waiters.add(wake := changed.notifier_for_threads())
         try:
-            changed.wait_for(lambda: lookup.has_ended, endpoint.name.patience(lookup, deadline))
+            patience = endpoint.name.patience(lookup, deadline, is_new_client=is_new_client)
+            changed.wait_for(lambda: lookup.has_ended, patience)
         finally:
             lookup.waiters.discard(wake)
     if addresses := endpoint.name.at_port(endpoint.port):

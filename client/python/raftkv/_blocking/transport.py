@@ -18,7 +18,8 @@ from .._keys import Json
 from .._queue import Queue
 from .._settings import Settings
 from . import runtime
-from .connection import Connection, connect
+from .connection import Connection
+from .home import Home
 
 # Further calls wait, so that a burst does not use up the connections of a node.
 PARALLEL_CALLS = 64
@@ -42,6 +43,7 @@ class Transport:
         self.settings = settings
         self.endpoints = [Endpoint[Connection](url) for url in settings.urls]
         """In the order of preference."""
+        self._home = Home(settings, self.endpoints)
         self.mutex = threading.RLock()
         """Guards the mirrors and `queues`. Nobody waits for a node while holding it."""
         self.queues: dict[str, Queue] = {}
@@ -116,7 +118,7 @@ class Transport:
                 endpoint, begun, deadline = self.endpoints[0], Moment(), attempts.next_deadline()
                 try:
                     with self.attempt(endpoint, request, attempts, deadline) as (connection, response):
-                        return document_of(_read_body(connection, response, deadline)), begun
+                        return document_of(connection.read_body(response, deadline)), begun
                 except Failure as failure:
                     is_uncertain |= failure.is_uncertain
                     pause = attempts.pause_after(endpoint.url, failure)
@@ -138,12 +140,13 @@ class Transport:
             raise Closed("the client is closed")
         connection, response = endpoint.take_idle(), Response()
         try:
-            connection = connection or self._connect(endpoint, deadline)
+            connection = connection or self._home.connect(endpoint, deadline)
+            connection = self._home.admit(endpoint, connection, deadline)
             connection.send(request.encode(endpoint.authority, endpoint.path, self.settings), deadline)
             while not response.status:
                 response.feed(connection.receive(deadline))
             if response.status != 200:
-                error = error_of(endpoint.url, response.status, _read_body(connection, response, deadline))
+                error = error_of(endpoint.url, response.status, connection.read_body(response, deadline))
                 raise self._unless_curable(error, attempts)
             yield connection, response
         except Failure as failure:
@@ -163,20 +166,8 @@ class Transport:
             elif connection:
                 connection.close()
 
-    def _connect(self, endpoint: Endpoint[Connection], deadline: float) -> Connection:
-        for other in self.endpoints:
-            if other.name is not endpoint.name:
-                other.name.prepare()
-        return connect(endpoint, self.settings.tls, deadline)
-
     def _unless_curable(self, error: Failure | Error, attempts: Attempts) -> Failure | Error:
         is_refused_login = isinstance(error, AccessDenied) and error.code == "unauthenticated"
         if is_refused_login and attempts.is_persistent and self.settings.has_login_files:
             return Failure(str(error), error.code)
         return error
-
-
-def _read_body(connection: Connection, response: Response, deadline: float) -> bytes:
-    while not response.is_complete:
-        response.feed(connection.receive(deadline))
-    return response.take_body()
