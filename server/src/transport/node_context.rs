@@ -24,7 +24,7 @@ const FILE_IGNORED: &str =
     "the file of --access is ignored, because authentication is enabled: remove the flag at the next restart";
 
 const CERTIFICATES_INVALID: &str = "the changed certificate files can not be used, so the previous ones remain in force, \
-    new revocations have no effect, and the next start fails: see the log of the node";
+    and the next start may fail or admit revoked certificates: see the log of the node";
 
 const PORT_UNPROTECTED: &str = "authentication is enabled without TLS, so any program on this machine can pose as a \
     node: set --tls-cert, --tls-key and --tls-ca, or --trusted-network if you trust them all";

@@ -82,17 +82,6 @@ pub(crate) enum Trouble {
     ReadLines { path: PathBuf, source: io::Error },
     #[error("cannot write {}: {source}", path.display())]
     WriteFile { path: PathBuf, source: io::Error },
-    #[error(
-        "{name:?} can not be a file name here: use letters, digits, '-', '_', '.' and '@', begin with a letter or digit, and do not use \"ca\""
-    )]
-    HolderName { name: String },
-    #[error("{} exists already: use --renew to replace the certificate", path.display())]
-    CertificateThere { path: PathBuf },
-    #[error(
-        "{} is missing, the private key of the authority {}: create certificates where this key is kept, or give another --directory to create a new authority",
-        key.display(), certificate.display()
-    )]
-    NoAuthorityKey { key: PathBuf, certificate: PathBuf },
     #[error("{0}")]
     Mint(#[from] MintError),
     #[error("{0}")]
@@ -216,9 +205,6 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::ReadFile { .. }
             | Trouble::ReadLines { .. }
             | Trouble::WriteFile { .. }
-            | Trouble::HolderName { .. }
-            | Trouble::CertificateThere { .. }
-            | Trouble::NoAuthorityKey { .. }
             | Trouble::Mint(_)
             | Trouble::Token(_)
             | Trouble::NoTransaction

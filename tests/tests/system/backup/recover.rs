@@ -168,7 +168,13 @@ fn root_leaves_the_files_to_the_owner_of_the_directory() {
     let (recovered, restored) = (cluster.data_directory(0), home.join("raftkv/node"));
     std::fs::create_dir(&home).expect("created");
     for directory in [&recovered, &home] {
-        if std::os::unix::fs::chown(directory, Some(SERVICE), Some(SERVICE)).is_err() {
+        let mut chown = std::process::Command::new("chown");
+        let given = chown
+            .arg("-R")
+            .arg(format!("{SERVICE}:{SERVICE}"))
+            .arg(directory)
+            .output();
+        if !given.expect("chown runs").status.success() {
             return raftkv_harness::skip("only root can give files away");
         }
     }
@@ -183,4 +189,17 @@ fn root_leaves_the_files_to_the_owner_of_the_directory() {
         [[SERVICE].into(), [SERVICE].into()]
     );
     assert!(restore(&cluster.directory().join("of-root")).contains("chown -R"));
+
+    // Files that root had before stay its own, after a refusal and after a success.
+    let (private, linked) = (home.join("private"), recovered.join("linked"));
+    std::fs::write(&private, "of root").expect("written");
+    std::fs::hard_link(&private, linked).expect("linked");
+    let flags = ["--id", "n1", "--data-dir", home.to_str().expect("a text")];
+    assert_ne!(
+        raftkv_harness::restore(cluster.directory(), &file, &flags).code,
+        Some(0)
+    );
+    assert_ne!(recover(&home, &["--new-cluster"]).code, Some(0));
+    assert!(raftkv_harness::ok(recover(&recovered, &["--new-cluster"])).contains("chown -R"));
+    assert_eq!(owners(&private), [0].into());
 }
