@@ -85,6 +85,10 @@ fn connect(command: &Value) -> Result<Client, Error> {
     let endpoints = command["endpoints"].as_array().expect("endpoints");
     let builder = Client::builder().endpoints(endpoints.iter().filter_map(Value::as_str));
     let builder = with(builder, seconds(&command["timeout"]), |b, time| b.timeout(time));
+    let trust = command["trusted_network"].as_bool().filter(|is_on| *is_on);
+    let builder = with(builder.token_from_environment(), trust, |b, _| {
+        b.trusted_network()
+    });
     let builder = with(builder, text("token"), |b, token| b.token(token));
     let builder = with(builder, text("token_file"), |b, file| b.token_file(file));
     let login = text("user").zip(text("password"));

@@ -149,3 +149,10 @@ async def kvctl_refuses_a_reused_address_but_shows_its_status(t: Trial) -> None:
             assert cause in await kvctl_fails(2, *flags, *command)
         assert foreign.listeners[0] in await kvctl(*flags, "status")
     assert not await keys_in(foreign, t) and not (WORK / t.name).exists()
+
+
+@Scenario(("rust",))
+async def member_set_waits_for_the_second_node_of_a_growing_cluster(t: Trial) -> None:
+    endpoints = f"--endpoints={(await other_cluster()).listeners[0]},{free_address()}"
+    errors = await kvctl_fails(5, endpoints, "--timeout=60s", "member", "set", "node0", "node1", "--wait=1s")
+    assert "may have been reused" in errors, errors

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use raftkv_client::command_line::{TlsOptions, endpoints, parse_duration, parse_endpoint};
-use raftkv_client::{Client, ClientBuilder, ClusterId, Consistency, Error, Writes};
+use raftkv_client::{Client, ClientBuilder, ClusterId, Consistency, Error, ErrorCode, Writes};
 
 use crate::output::Format;
 use password::LoginOptions;
@@ -91,8 +91,15 @@ impl Options {
             .expect("a command chooses its cluster once");
     }
 
+    /// Fails before a command has begun its work, if its clients would refuse the endpoints. It leaves all other failures
+    /// to that work.
     pub(crate) async fn require_one_cluster(&self) -> Result<(), Error> {
-        // The library checks the endpoints for each client.
+        if self.endpoints().len() > 1
+            && let Err(error) = self.client()?.checked_status().await
+            && error.code() == Some(ErrorCode::BadRequest)
+        {
+            return Err(error);
+        }
         Ok(())
     }
 

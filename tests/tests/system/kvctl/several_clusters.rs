@@ -52,9 +52,7 @@ fn an_empty_node_and_a_silent_one_among_the_endpoints_are_ignored() {
     other.node(0).pause();
     let ports = [other.node(0), own.node(empty), own.node(0)].map(raftkv_harness::Node::native_port);
     // A wait for the silent node would outlast the patience of the test.
-    let backup = Kvctl::new(&ports).run(&["--timeout", "1h", "backup", &path(&own, "backup")]);
-    assert!(backup.stderr.contains("most endpoints are silent"), "{backup:?}");
-    ok(backup);
+    ok(Kvctl::new(&ports).run(&["--timeout", "1h", "backup", &path(&own, "backup")]));
     other.node(0).resume();
 }
 

@@ -1,7 +1,6 @@
 //! The choice of the endpoints that an archiver uses.
 
 use raftkv_client::command_line::described_clusters;
-use raftkv_client::{Error, ErrorCode};
 
 use super::files::read_identity;
 use super::run::say;
@@ -18,17 +17,10 @@ pub(super) async fn choose(storage: &impl Storage, options: &Options) -> Result<
     if endpoints.len() == 1 {
         return Ok(());
     }
-    let client = options.client()?;
     let Some(claim) = read_identity(storage).await? else {
-        // The archiver deals with all other failures.
-        return match client.checked_status().await {
-            Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => {
-                Err(Error::Rejected(failure).into())
-            }
-            Ok(_) | Err(_) => Ok(()),
-        };
+        return Ok(options.require_one_cluster().await?);
     };
-    let mut others = client.clusters_of_endpoints().await;
+    let mut others = options.client()?.clusters_of_endpoints().await;
     others.remove(&claim.source.cluster);
     endpoints.retain(|endpoint| !others.values().flatten().any(|other| other == endpoint));
     // If no endpoint can belong to its own cluster, the archiver reports what it finds instead.

@@ -83,7 +83,10 @@ impl SetMembers {
                 Ok(Round::Done(members)) => return Ok(members),
                 Ok(Round::Changed) => continue,
                 Ok(Round::Blocked(obstacle) | Round::NotAdded(obstacle)) => obstacle,
-                Err(error) if is_permanent(&error) => return Err(error.into()),
+                // A single node that is about to grow is refused until a new node has started.
+                Err(error) if is_permanent(&error) && !client.lacks_second_answer() => {
+                    return Err(error.into());
+                }
                 Err(error) => error.to_string(),
             };
             let (since, after) = match (self.wait, not_added_since) {
