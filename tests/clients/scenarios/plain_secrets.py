@@ -58,3 +58,13 @@ async def kvctl_and_kvbench_need_the_switch_too(t: Trial) -> None:
     login = [*flags, "--user=root:password of root", "whoami"]
     assert "--trusted-network" in await kvctl_fails(2, *login)
     assert "root" in await kvctl(*login, variables={"KVCTL_TRUSTED_NETWORK": "true"})
+
+
+@Scenario(("rust",))
+async def a_migration_keeps_the_password_of_etcd_private(t: Trial) -> None:
+    proxy = await proxy_to(*(await other_cluster("guarded")).addresses)
+    source = [f"--from-etcd={await proxy.off_loopback()}", "--etcd-user=root:s3cret"]
+    target = f"--endpoints={(await other_cluster()).listeners[0]}"
+    migration = await start(BINARIES / "kvctl", target, "migrate", *source, stderr=asyncio.subprocess.PIPE)
+    assert b"--trusted-network" in (await migration.communicate())[1] and migration.returncode
+    assert proxy.count("s3cret") == 0

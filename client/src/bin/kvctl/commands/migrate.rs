@@ -176,7 +176,7 @@ impl Migrate {
             };
             return held.abandon().await.map(|()| Outcome::Done);
         }
-        let mut source = Source::connect(&self.source).await?;
+        let mut source = Source::connect(&self.source, options.tls.trust()).await?;
         let cluster = source.header().await?.cluster_id;
         let sizes = Sizes::of_cluster(options).await?;
         match self.replayer(options, (&mut source, cluster), &sizes).await? {

@@ -37,7 +37,6 @@ pub(crate) struct Backup {
 impl Backup {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let keys = self.encrypt_to.keys()?;
-        options.require_one_cluster().await?;
         let client = options.client_with_time(LEAST_TIMEOUT)?;
         let waiting = progress::activity("the server prepares the backup");
         let backup = match self.stale {

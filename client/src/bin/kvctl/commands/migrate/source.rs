@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use clap::Args;
 use raftkv_client::KeySpan;
+use raftkv_client::connection::Trust;
 use raftkv_etcd::messages::{
     AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, Empty, Event, KeyValue, Lease,
     LeaseLeasesResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse,
@@ -24,6 +25,9 @@ use tokio_util::either::Either;
 use super::MigrationError;
 use super::leases::CONCURRENT_LEASES;
 use crate::output::progress;
+
+const EXPOSED_PASSWORD: &str = "the password was not sent, because it would leave this machine unencrypted. Connect with \
+    TLS (--etcd-ca), or, if nobody else can read this network, pass --trusted-network or set KVCTL_TRUSTED_NETWORK=true";
 
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const TIME_TO_LIVE: &str = "/etcdserverpb.Lease/LeaseTimeToLive";
@@ -95,11 +99,12 @@ fn endpoint(text: &str) -> Result<Endpoint, &'static str> {
 struct Dialler {
     endpoints: Vec<Endpoint>,
     tls: Option<ClientTls>,
+    trust: Trust,
     user: Option<AuthenticateRequest>,
 }
 
 impl Dialler {
-    fn new(flags: SourceFlags) -> Result<Dialler, Box<dyn Error>> {
+    fn new(flags: SourceFlags, trust: Trust) -> Result<Dialler, Box<dyn Error>> {
         if flags.etcd_ca.is_none() && flags.from_etcd.iter().any(|endpoint| endpoint.needs_tls) {
             return Err("an https endpoint needs --etcd-ca".into());
         }
@@ -124,6 +129,7 @@ impl Dialler {
                 .is_some()
                 .then(|| ClientTls::for_grpc(files))
                 .transpose()?,
+            trust,
             user: user.transpose()?.map(|(name, password)| AuthenticateRequest {
                 name: name.to_owned(),
                 password: password.to_owned(),
@@ -157,6 +163,9 @@ impl Dialler {
 
     async fn open(&self, address: &str, addresses: &Addresses) -> Result<Channel, Box<dyn Error>> {
         let tcp = addresses.race(TcpStream::connect).await?;
+        if self.user.is_some() && self.tls.is_none() && !self.trust.covers(tcp.peer_addr()?.ip()) {
+            return Err(EXPOSED_PASSWORD.into());
+        }
         tcp.set_nodelay(true)?;
         // One type for both streams, because HTTP/2 is compiled again for each type.
         let (stream, scheme) = match &self.tls {
@@ -204,9 +213,9 @@ pub(super) struct Source {
 }
 
 impl Source {
-    pub(super) async fn connect(flags: &SourceFlags) -> Result<Source, MigrationError> {
+    pub(super) async fn connect(flags: &SourceFlags, trust: Trust) -> Result<Source, MigrationError> {
         let mut dialler =
-            Dialler::new(flags.clone()).map_err(|error| MigrationError::Flags(error.to_string()))?;
+            Dialler::new(flags.clone(), trust).map_err(|error| MigrationError::Flags(error.to_string()))?;
         let channel = dialler.dial().await.map_err(MigrationError::Source)?;
         Ok(Source {
             dialler,
