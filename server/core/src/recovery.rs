@@ -14,11 +14,10 @@
 //! **Revisions and ids have a gap.** Clients remember revisions, sessions and leases of entries that this
 //! directory never had, and none of them may be assigned again. Otherwise a put with the condition that a key
 //! is unchanged since a lost write could match another write, a session could get the answers of another one,
-//! or a lease could keep another one's keys. So all of them continue at much higher numbers ([`leap_into`]);
-//! in history the gap is a memtable without events. After a restore its size depends on the id of the new cluster,
-//! so two clusters from one backup assign different revisions and ids. After a recovery it grows with the time of day, so a
-//! second recovery from the same data also begins above the first (R151).
+//! or a lease could keep another one's keys. So all of them continue at much higher numbers (`gap.rs`);
+//! in history the gap is a memtable without events.
 
+mod gap;
 mod loading;
 mod logs;
 mod salvage;
@@ -41,35 +40,10 @@ use crate::store::{
     Applied, BaseRecords, FlushMetadata, Outcome, Store, StoreConfig, StoreError, StoredConfiguration,
     flush_memtable, flush_metadata_in, rewrite_flush_metadata,
 };
+use gap::SHORTEST_LEAP;
+pub use gap::{LEAP_STEP, leap_into};
 pub use loading::Loader;
 pub use salvage::{Remains, SalvageTarget};
-
-/// Minimum gap of revisions and ids. It exceeds the length of any log that continued without this node: at a
-/// million entries per second it lasts for twelve days.
-const SHORTEST_LEAP: u64 = 1_000_000_000_000;
-
-/// Granularity of the gap.
-pub const LEAP_STEP: u64 = 1_000_000;
-
-/// Number of different gaps. The range of exact JSON numbers has space for two thousand of them in sequence.
-const LEAPS: u64 = 4_000_000;
-
-/// Gap of revisions and ids in the restore that creates this cluster, or in a recovery without a usable time.
-#[must_use]
-pub fn leap_into(cluster: ClusterId) -> u64 {
-    SHORTEST_LEAP + cluster.0 % LEAPS * LEAP_STEP
-}
-
-/// The gap of a recovery at `now_us` since 1970. It grows by a million each second, which no cluster reaches. `None`: the
-/// data has no time, or the two clocks are too far apart to be right.
-fn leap_at(now_us: u64, state: &FlushMetadata) -> Option<u64> {
-    const MOST_AGE_US: u64 = 20 * 365 * 86_400 * 1_000_000;
-
-    let leap = (now_us + 2 * SHORTEST_LEAP).checked_sub(state.wall_times.last()?.wall_us)?;
-    (SHORTEST_LEAP..MOST_AGE_US)
-        .contains(&leap)
-        .then_some(leap - leap % LEAP_STEP)
-}
 
 /// Size of each read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;
@@ -359,13 +333,8 @@ pub fn begin_anew_at<B: Base, D: Disk>(
         (latest, payload)
     } else {
         let membership = alone(&latest, name, successor).ok_or(RecoveryError::Nothing)?;
-        let now_us = moment.now_us.filter(|_| moment.is_recovery);
-        let gap = now_us.and_then(|now_us| leap_at(now_us, &flush_metadata));
-        leap(
-            &mut flush_metadata,
-            history,
-            gap.unwrap_or(leap_into(successor.cluster)),
-        )?;
+        let gap = gap::after(&flush_metadata, moment, successor.cluster);
+        leap(&mut flush_metadata, history, gap)?;
         planted!("test_restore_supersedes" => let moment = Moment { succession: Succession::Superseding, ..moment });
         let roster = match moment.succession {
             Succession::Independent => Roster::default(),

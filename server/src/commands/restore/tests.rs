@@ -91,10 +91,7 @@ fn two_restores_of_one_backup_begin_two_histories() {
     };
     let (one, other) = (restored("one"), restored("other"));
     assert_ne!(one.membership.epoch, other.membership.epoch);
-    assert_ne!(
-        one.revision, other.revision,
-        "a condition on a revision holds in one of them"
-    );
+    assert!(one.revision < other.revision, "a fencing token falls");
 }
 
 #[test]
