@@ -199,14 +199,14 @@ users_are_copied_as_they_are_at_the_switch() {
     user=root:secret prints '*updated' old role grant-permission reader --from-key read ''
     refuses 'needs the role root' "${command[@]}" --etcd-user app:word --keep-revisions
     start_migration --etcd-user root:secret
-    logs 'WITHOUT authentication until --finish'
     logs following
+    refuses 'user name is empty' new get app/key
     stop migrate
     for step in 'user delete former' 'user revoke-role app reader' 'role delete reader' 'user add late:word'; do
         # shellcheck disable=SC2086
         user=root:secret prints '*' old $step
     done
-    prints '*users or roles of etcd have changed*authentication is enabled*' \
+    prints '*users or roles of etcd have changed*verified all keys*' \
         "${command[@]}" --etcd-user root:secret --finish --quiet-for 0s
     user=root:secret prints 'app late root' new user list
     user=root:secret prints app new role list

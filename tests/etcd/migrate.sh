@@ -107,7 +107,8 @@ reads_with_tls_and_a_password() {
     prints '*created' secured user add root:password
     prints '*Enabled' secured auth enable
     refuses 'authentication failed' "${command[@]}" --etcd-user root:wrong
-    prints '*WITHOUT authentication*verified 1 key*' "${command[@]}" --etcd-user root:password
+    refuses --allow-public "${command[@]}" --etcd-user root:password
+    prints '*verified 1 key*' "${command[@]}" --etcd-user root:password --allow-public
     prints 'secured/key 1' new get secured/ --from-key
 }
 

@@ -1,5 +1,6 @@
 //! `kvctl migrate`, with another raftkv as the source. `tests/etcd` migrates from etcd itself.
 
+mod protection;
 mod revisions;
 
 use futures_util::future::join_all;
@@ -92,9 +93,14 @@ fn keys_of_others_are_replaced_only_on_request() {
     from.set(0, "app/a", "1");
     from.set(0, "other", "of the source");
     to.set(0, "other", "of the destination");
-    let running = to
-        .kvctl()
-        .start(&["migrate", "-p", "app/", "--from-etcd", &from.url(0, "")]);
+    let running = to.kvctl().start(&[
+        "migrate",
+        "-p",
+        "app/",
+        "--force",
+        "--from-etcd",
+        &from.url(0, ""),
+    ]);
     eventually("the copy", || to.get(0, "app/a").status == 200);
     drop(running);
     assert_refused(&finish(&to, &to, &["-p", "app/"]), "another etcd cluster");
@@ -234,7 +240,7 @@ fn fail_the_finish(kind: &'static str) {
 fn the_checkpoint_of_another_prefix_is_no_key_of_the_range() {
     let (from, to) = (start_nodes(1), start_nodes(1));
     to.set(0, "kvctl-migrate:app/", "{}");
-    ok(finish(&from, &to, &["-p", "k"]));
+    ok(finish(&from, &to, &["-p", "k", "--force"]));
     assert_eq!(to.get(0, "kvctl-migrate:app/").status, 200);
 }
 
@@ -258,7 +264,7 @@ fn a_copy_by_version_0_2_is_written_again_with_higher_revisions() {
 }
 
 #[test]
-fn a_migration_needs_an_administrator_and_warns_about_what_clients_lose() {
+fn a_migration_needs_an_administrator_and_names_what_clients_lose() {
     let access = tempfile::NamedTempFile::new().unwrap();
     let (root, app) = (TokenHash::of(b"first"), TokenHash::of(b"second"));
     std::fs::write(
@@ -282,8 +288,13 @@ fn a_migration_needs_an_administrator_and_warns_about_what_clients_lose() {
         ),
         (
             finish(&guarded, &open, &["--etcd-user", "root:first"]),
+            2,
+            "add --allow-public",
+        ),
+        (
+            finish(&guarded, &open, &["--etcd-user", "root:first", "--allow-public"]),
             0,
-            "WITHOUT authentication",
+            "verified 1 key",
         ),
     ] {
         assert!(

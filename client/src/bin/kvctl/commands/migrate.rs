@@ -11,6 +11,7 @@ mod destination;
 mod finish;
 mod held;
 mod leases;
+mod login;
 mod replay;
 mod sizes;
 mod snapshot;
@@ -28,15 +29,15 @@ use raftkv_etcd::messages::{EventType, KeyValue};
 use raftkv_etcd::{COMPACTED, Status};
 use thiserror::Error;
 
-use raftkv_client::RuleSource;
-
 use crate::connection::Options;
+use crate::input::confirm;
 use crate::outcome::{Exit, Outcome, Trouble, counted};
 use crate::output::escape::escaped;
 use crate::output::{self, progress};
 use comparison::Comparison;
 use destination::Destination;
 use held::{Found, Held};
+use login::Login;
 use replay::Replayer;
 use sizes::Sizes;
 use source::{Source, SourceFlags};
@@ -54,20 +55,17 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// writes until --finish or --abandon. Otherwise, and for a prefix, the keys get new revisions above those of
 /// etcd, and the earlier history of this cluster ends for all keys. Do not write to the copied keys then.
 ///
+/// Keys that etcd protects stay protected. Copied users are enabled before the first key arrives, and the command
+/// logs in with --etcd-user unless it has another login. If no users are copied, this cluster needs its own.
+///
 /// Example: kvctl migrate --from-etcd etcd1:2379,etcd2:2379
 #[derive(Args, Debug)]
 pub(crate) struct Migrate {
     #[command(flatten)]
     source: SourceFlags,
     /// Copy only keys with this prefix. Default: all keys
-    #[arg(
-        short,
-        long,
-        value_name = "PREFIX",
-        default_value = "",
-        hide_default_value = true
-    )]
-    prefix: OsString,
+    #[arg(short, long, value_name = "PREFIX")]
+    prefix: Option<OsString>,
     /// Copy the last changes, verify the keys, create the leases, and end
     #[arg(long)]
     finish: bool,
@@ -77,6 +75,12 @@ pub(crate) struct Migrate {
     /// Begin with a new copy that replaces differing keys, and DELETES keys of the prefix that etcd does not have
     #[arg(long)]
     overwrite: bool,
+    /// Confirm --overwrite for an empty --prefix, which covers all keys
+    #[arg(long)]
+    all: bool,
+    /// Confirm that a copy with new revisions ends the history of the other keys of this cluster
+    #[arg(long)]
+    force: bool,
     /// Fail if the revisions of etcd cannot be kept. Default: warn, and give the keys new ones
     #[arg(long, conflicts_with_all = ["prefix", "new_revisions"])]
     keep_revisions: bool,
@@ -140,6 +144,16 @@ pub(crate) enum MigrationError {
         first: Bytes,
         revision: i64,
     },
+    #[error(
+        "etcd protects its keys, but this cluster has no users or access file in effect, and would serve them to any \
+         client that can connect: run `kvctl auth setup` first, or add --allow-public"
+    )]
+    Open,
+    #[error(
+        "etcd protects its keys, but this cluster has public keys in the copied range: withdraw them with `kvctl auth \
+         public`, or add --allow-public"
+    )]
+    Public,
     #[error("the users or roles of etcd were changed during --finish: run again")]
     UsersChanged,
     #[error("the watch of etcd has skipped or repeated changes after revision {0}: run again")]
@@ -149,7 +163,7 @@ pub(crate) enum MigrationError {
 impl From<MigrationError> for Trouble {
     fn from(error: MigrationError) -> Trouble {
         let exit = match error {
-            MigrationError::Flags(_) => Exit::Usage,
+            MigrationError::Flags(_) | MigrationError::Open | MigrationError::Public => Exit::Usage,
             MigrationError::Source(_) => Exit::Unavailable,
             _ => Exit::ConditionFailed,
         };
@@ -170,8 +184,14 @@ impl From<Status> for Trouble {
 
 impl Migrate {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        if self.overwrite && !self.all && self.prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) {
+            confirm::wide_write(
+                "the prefix is empty, so --overwrite deletes all keys that etcd does not have",
+            )?;
+        }
+        let login = Login::choose(options, &self.source).await?;
         if self.abandon {
-            let Found::Held(held) = Held::find(options).await? else {
+            let Found::Held(held) = Held::find(&login).await? else {
                 return Err(MigrationError::NotHeld.into());
             };
             return held.abandon().await.map(|()| Outcome::Done);
@@ -179,25 +199,35 @@ impl Migrate {
         let mut source = Source::connect(&self.source, options.tls.trust()).await?;
         let cluster = source.header().await?.cluster_id;
         let sizes = Sizes::of_cluster(options).await?;
-        match self.replayer(options, (&mut source, cluster), &sizes).await? {
-            Some(replayer) => replayer.run(self.finish.then_some(self.quiet_for)).await?,
+        match self.replayer(&login, (&mut source, cluster), &sizes).await? {
+            Some(replayer) => {
+                replayer
+                    .run(&login, self.finish.then_some(self.quiet_for))
+                    .await?
+            }
             None => {
-                self.copy_with_new_revisions(options, (source, cluster), sizes)
+                self.copy_with_new_revisions(&login, (source, cluster), sizes)
                     .await?
             }
         }
         Ok(Outcome::Done)
     }
 
+    fn span(&self) -> KeySpan {
+        KeySpan::prefix(&output::argument_bytes(
+            self.prefix.as_deref().unwrap_or_default(),
+        ))
+    }
+
     /// Begins or continues a migration that keeps revisions. `None`: the keys get new ones.
     async fn replayer<'a>(
         &self,
-        options: &Options,
+        login: &Login,
         (source, cluster): (&'a mut Source, u64),
         sizes: &'a Sizes,
     ) -> Result<Option<Replayer<'a>>, Trouble> {
-        let is_wanted = self.prefix.is_empty() && !self.new_revisions;
-        let reason = match Held::find(options).await? {
+        let is_wanted = self.span() == KeySpan::all() && !self.new_revisions;
+        let reason = match Held::find(login).await? {
             Found::Held(_) if !is_wanted => return Err(MigrationError::Held.into()),
             _ if !is_wanted => return Ok(None),
             Found::Held(held) if held.progress.etcd_cluster == cluster => {
@@ -228,12 +258,17 @@ impl Migrate {
 
     async fn copy_with_new_revisions(
         &self,
-        options: &Options,
+        login: &Login,
         (source, cluster): (Source, u64),
         sizes: Sizes,
     ) -> Result<(), Trouble> {
-        let span = KeySpan::prefix(&output::argument_bytes(&self.prefix));
-        let mut destination = Destination::open(options.lasting_client()?, span, cluster).await?;
+        let client = login.client().await?;
+        users::require_protection(&source, &client, &self.span()).await?;
+        let mut destination = Destination::open(client, self.span(), cluster).await?;
+        let owns_all_keys = destination.span == KeySpan::all() && (self.overwrite || destination.was_begun());
+        if self.force || owns_all_keys {
+            destination.allow_end_of_history();
+        }
         let copied = if self.overwrite {
             None
         } else {
@@ -248,7 +283,6 @@ impl Migrate {
             Some(revision) => revision,
             None => migration.copy().await?,
         };
-        self.warn_about_permissions(options).await?;
         if self.finish {
             migration.finish(revision, self.quiet_for).await?;
         } else {
@@ -257,24 +291,6 @@ impl Migrate {
             );
             migration.follow(revision, i64::MAX, |_, _| {}).await?;
         }
-        Ok(())
-    }
-
-    /// Warns if etcd has checked its clients.
-    async fn warn_about_permissions(&self, options: &Options) -> Result<(), Trouble> {
-        if !self.source.has_credentials() {
-            return Ok(());
-        }
-        let identity = options.client()?.auth().whoami().await;
-        let advice = match identity.map(|identity| identity.rules) {
-            Ok(RuleSource::None) => {
-                "this cluster serves the keys WITHOUT authentication; add its users with `kvctl user` and \
-                 `kvctl role`, or with etcdctl, and run `kvctl auth enable`"
-            }
-            Ok(RuleSource::Users) => "check that `kvctl user list` shows each client",
-            _ => "check that each client can log in to this cluster",
-        };
-        eprintln!("kvctl: warning: the users and roles of etcd are not copied: {advice}");
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ use raftkv_protocol::internal::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::MigrationError;
+use crate::input::confirm;
 use crate::outcome::Trouble;
 
 /// The key of the checkpoint is this, followed by the prefix that is copied.
@@ -55,6 +56,8 @@ pub(super) struct Destination {
     is_resumable: bool,
     /// Lowest revision of the next write.
     floor: Revision,
+    /// The history before this revision may end.
+    may_end_before: Revision,
     batch: Vec<Operation>,
     /// The place of each key in `batch`, because a transaction can write a key only once.
     places: BTreeMap<Bytes, usize>,
@@ -81,6 +84,7 @@ impl Destination {
             found: found.map(|record| record.value),
             is_resumable: true,
             floor: Revision(0),
+            may_end_before: Revision(0),
             batch: Vec::new(),
             places: BTreeMap::new(),
             batch_bytes: 0,
@@ -114,6 +118,50 @@ impl Destination {
     /// Keeps the revisions of all further writes above this revision of etcd.
     pub(super) fn stay_above(&mut self, etcd_revision: i64) {
         self.floor = self.floor.max(floor_for(etcd_revision));
+    }
+
+    /// Returns whether an earlier run has begun this migration.
+    pub(super) fn was_begun(&self) -> bool {
+        self.found.is_some()
+    }
+
+    /// Lets the writes end the history of the cluster without a question.
+    pub(super) fn allow_end_of_history(&mut self) {
+        self.may_end_before = Revision(u64::MAX);
+    }
+
+    /// Guards the history before the floor, which the next write ends for all keys.
+    async fn confirm_floor(&mut self) -> Result<(), Trouble> {
+        if self.floor <= self.may_end_before {
+            return Ok(());
+        }
+        let mut listing = self.client.range(KeySpan::one(&self.checkpoint_key)).stream();
+        listing.next().await.transpose()?;
+        let last_lost = Revision(
+            listing
+                .at()
+                .unwrap_or(self.floor)
+                .min(self.floor)
+                .0
+                .saturating_sub(1),
+        );
+        if last_lost > Revision(0) {
+            match self
+                .client
+                .get(self.checkpoint_key.clone())
+                .at_revision(last_lost)
+                .await
+            {
+                Err(error) if error.code() == Some(ErrorCode::Compacted) => {}
+                Err(error) => return Err(error.into()),
+                Ok(_) => confirm::doubtful_change(
+                    "the copied keys get revisions above those of etcd, which ends the history of all keys in this \
+                     cluster: their earlier changes can no longer be read, watched or undone",
+                )?,
+            }
+        }
+        self.may_end_before = self.floor;
+        Ok(())
     }
 
     fn records(&self) -> RangeStream {
@@ -180,6 +228,7 @@ impl Destination {
     }
 
     async fn write(&mut self, checkpoint: Operation) -> Result<(), Trouble> {
+        self.confirm_floor().await?;
         self.batch_bytes = 0;
         self.places.clear();
         let transaction = Transaction::new()
@@ -207,7 +256,6 @@ fn explained(mut error: Error) -> Trouble {
     if let Error::Rejected(failure) = &mut error {
         match failure.code {
             ErrorCode::LeaseNotFound => return MigrationError::LeaseEnded.into(),
-            ErrorCode::PermissionDenied => failure.message += "; a migration needs the right `admin`",
             // Older nodes cannot decode the command.
             ErrorCode::BadRequest if Reason::of(failure) != Some(Reason::VersionTooLow) => {
                 failure.message += "; a migration needs version 0.3 or later on all nodes"

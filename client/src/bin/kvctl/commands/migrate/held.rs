@@ -7,8 +7,8 @@ use raftkv_protocol::{Hold, MAX_TTL_MS, Replay, ReplayedChange};
 use serde::{Deserialize, Serialize};
 
 use super::MigrationError;
+use super::login::Login;
 use super::users::EtcdUsers;
-use crate::connection::Options;
 use crate::outcome::{Trouble, counted};
 
 /// Size of the changes in one command. The cluster applies them without a pause.
@@ -16,9 +16,6 @@ const STEP_BYTES: usize = 1 << 20;
 
 /// Number of leases in one command.
 const LEASES_AT_ONCE: usize = 10_000;
-
-/// Minimum time-out of a request during a hold. It outlasts elections and restarts.
-const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Time to live of a lease whose own one was not copied yet.
 const ABANDONED_TTL: Duration = Duration::from_secs(60);
@@ -39,6 +36,13 @@ pub(super) struct Progress {
     pub(super) keys: u64,
 }
 
+impl Progress {
+    /// Returns whether the users of a snapshot decide about the clients of this cluster.
+    pub(super) fn enables(&self, users: EtcdUsers) -> bool {
+        self.copies_users && users.are_enabled
+    }
+}
+
 /// State of a cluster before a run.
 pub(super) enum Found {
     Held(Held),
@@ -55,14 +59,13 @@ pub(super) struct Held {
 }
 
 impl Held {
-    pub(super) async fn find(options: &Options) -> Result<Found, Trouble> {
-        let client = options.lasting_client()?;
+    pub(super) async fn find(login: &Login) -> Result<Found, Trouble> {
+        let client = login.patient_client().await?;
         let state = match client.replay(Replay::ReadNote).await {
             Ok(state) => state,
             Err(Error::Rejected(failure)) => return Ok(Found::Unfit(failure.message)),
             Err(error) => return Err(error.into()),
         };
-        let client = client.with_timeout(options.timeout.max(PATIENCE));
         if let Some(note) = state.read(0).first() {
             // Without a valid note, the source is no cluster of etcd.
             let progress: Progress = serde_json::from_slice(&note.record.value).unwrap_or_default();
@@ -196,9 +199,6 @@ impl Held {
         );
         if self.progress.verified.is_none() {
             eprintln!("kvctl: warning: the copy was not verified, and can lack keys");
-        }
-        if self.progress.copies_users && self.progress.users.is_some_and(|users| users.are_enabled) {
-            eprintln!("kvctl: warning: authentication is not enabled as in etcd: run `kvctl auth enable`");
         }
         Ok(())
     }

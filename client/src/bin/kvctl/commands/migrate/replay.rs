@@ -16,10 +16,11 @@ use tokio::time::{Instant, sleep_until};
 
 use super::comparison::{Comparison, Pair};
 use super::held::{Held, Progress};
+use super::login::Login;
 use super::sizes::Sizes;
 use super::snapshot::Snapshot;
 use super::source::Source;
-use super::users::{self, Protection};
+use super::users;
 use super::{MigrationError, REPORT_INTERVAL};
 use crate::outcome::{Trouble, counted};
 use crate::output::progress;
@@ -59,6 +60,14 @@ impl<'a> Replayer<'a> {
             copies_users: users::can_be_copied(&client).await?,
             ..Progress::default()
         };
+        if !progress.enables(snapshot.users) {
+            users::require_protection(source, &client, &KeySpan::all()).await?;
+        }
+        if snapshot.users.are_enabled && !progress.copies_users {
+            eprintln!(
+                "kvctl: this cluster has users or rules of its own, so the users of etcd are not copied"
+            );
+        }
         let held = Held::begin(client, progress).await?;
         eprintln!(
             "kvctl: the revisions of etcd are kept; this cluster refuses other writes until --finish or --abandon"
@@ -81,52 +90,31 @@ impl<'a> Replayer<'a> {
     }
 
     /// Follows etcd until an error. With `quiet_for`, finishes the migration instead.
-    pub(super) async fn run(mut self, quiet_for: Option<Duration>) -> Result<(), Trouble> {
-        let mut is_first = true;
+    pub(super) async fn run(mut self, login: &Login, quiet_for: Option<Duration>) -> Result<(), Trouble> {
         loop {
             let attempt = async {
-                self.prepare(is_first, quiet_for.is_some()).await?;
+                self.prepare(login, quiet_for.is_some()).await?;
                 match quiet_for {
                     Some(quiet_for) => self.finish(quiet_for).await,
                     None => self.follow().await,
                 }
             };
             match attempt.await {
-                Err(trouble) if matches!(trouble.specific(), Some(MigrationError::Compacted)) => {
-                    is_first = false
-                }
+                Err(trouble) if matches!(trouble.specific(), Some(MigrationError::Compacted)) => {}
                 outcome => return outcome,
             }
         }
     }
 
     /// Reaches a verified revision from which etcd has all changes.
-    async fn prepare(&mut self, is_first: bool, is_finishing: bool) -> Result<(), Trouble> {
+    async fn prepare(&mut self, login: &Login, is_finishing: bool) -> Result<(), Trouble> {
         if self.snapshot.is_none()
             && let Some(reason) = self.need_for_snapshot().await?
         {
             eprintln!("kvctl: {reason}: taking a new snapshot");
             self.snapshot = Some(Snapshot::take(self.source, self.sizes, self.held.revision).await?);
         }
-        let users = self
-            .snapshot
-            .as_ref()
-            .map(|snapshot| snapshot.users)
-            .or(self.held.progress.users);
-        if is_first {
-            let protection = match (
-                users.is_some_and(|users| users.are_enabled),
-                self.held.progress.copies_users,
-            ) {
-                (true, true) if is_finishing => None,
-                (true, true) => Some(Protection::CopiedUsers),
-                (true, false) => Some(Protection::OtherUsers),
-                (false, _) => self.source.has_credentials().then_some(Protection::Certificates),
-            };
-            if let Some(protection) = protection {
-                users::warn(&self.held.client, protection).await?;
-            }
-        }
+        self.protect(login).await?;
         if let Some(snapshot) = self.snapshot.take() {
             snapshot.load(&mut self.held).await?;
         }
@@ -146,6 +134,20 @@ impl<'a> Replayer<'a> {
                 self.verify_all().await
             }
         }
+    }
+
+    /// Copies the users of a new snapshot, and makes sure that the keys are as protected as in etcd.
+    async fn protect(&mut self, login: &Login) -> Result<(), Trouble> {
+        let mut users = self.held.progress.users;
+        if let Some(snapshot) = &mut self.snapshot {
+            snapshot.copy_users(&self.held).await?;
+            users = Some(snapshot.users);
+        }
+        if users.is_some_and(|users| self.held.progress.enables(users)) {
+            users::enable(&self.held.client).await?;
+            self.held.client = login.patient_client().await?;
+        }
+        users::require_protection(self.source, &self.held.client, &KeySpan::all()).await
     }
 
     async fn need_for_snapshot(&mut self) -> Result<Option<&'static str>, Trouble> {
@@ -308,7 +310,6 @@ impl<'a> Replayer<'a> {
         let granted = self.copy_leases(&ttls).await?;
         self.held.check_unchanged().await?;
         self.held.release().await?;
-        users::enable(&self.held.client, &self.held.progress).await?;
         let revision = self.held.revision;
         eprintln!(
             "kvctl: verified all keys as of revision {revision} of etcd, and created {}",

@@ -70,11 +70,16 @@ impl Snapshot {
         })
     }
 
-    /// Copies the users, and the changes that the cluster lacks.
-    pub(super) async fn load(mut self, held: &mut Held) -> Result<(), Trouble> {
+    /// Copies the users, unless the cluster has its own.
+    pub(super) async fn copy_users(&mut self, held: &Held) -> Result<(), Trouble> {
         if held.progress.copies_users {
             users::copy(&held.client, self.database.users().map_err(unreadable)?).await?;
         }
+        Ok(())
+    }
+
+    /// Copies the changes that the cluster lacks. The users must have been copied.
+    pub(super) async fn load(mut self, held: &mut Held) -> Result<(), Trouble> {
         held.progress.users = Some(self.users);
         held.progress.compacted = self.database.compacted().map_err(unreadable)?;
         if held.revision < held.progress.compacted.0.cast_signed() {

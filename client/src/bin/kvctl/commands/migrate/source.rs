@@ -66,11 +66,20 @@ pub(super) struct SourceFlags {
         hide_env_values = true
     )]
     etcd_user: Option<String>,
+    /// Copy keys that etcd protects although any client of this cluster can read them
+    #[arg(long)]
+    allow_public: bool,
 }
 
 impl SourceFlags {
-    pub(super) fn has_credentials(&self) -> bool {
-        self.etcd_cert.is_some() || self.etcd_user.as_ref().is_some_and(|user| !user.is_empty())
+    /// The name and the password of `--etcd-user`.
+    pub(super) fn user(&self) -> Option<(&str, &str)> {
+        self.etcd_user.as_deref()?.split_once(':')
+    }
+
+    /// An etcd that protects its keys can be read only with credentials.
+    fn needs_protection(&self) -> bool {
+        (self.etcd_cert.is_some() || self.user().is_some()) && !self.allow_public
     }
 }
 
@@ -209,7 +218,7 @@ pub(super) struct Source {
     watch: Option<Streaming>,
     /// Events have the former record of their key.
     wants_previous: bool,
-    has_credentials: bool,
+    needs_protection: bool,
 }
 
 impl Source {
@@ -222,7 +231,7 @@ impl Source {
             channel,
             watch: None,
             wants_previous: false,
-            has_credentials: flags.has_credentials(),
+            needs_protection: flags.needs_protection(),
         })
     }
 
@@ -343,9 +352,9 @@ impl Source {
         Ok(file)
     }
 
-    /// Returns whether etcd is called with a certificate or a password.
-    pub(super) fn has_credentials(&self) -> bool {
-        self.has_credentials
+    /// Returns whether the copied keys must be kept from anonymous clients.
+    pub(super) fn needs_protection(&self) -> bool {
+        self.needs_protection
     }
 
     /// Lets the next changes begin at any revision, optionally with the former records of their keys.

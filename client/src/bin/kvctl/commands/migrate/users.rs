@@ -1,9 +1,13 @@
-//! Users and roles during a replay. Only a snapshot has the hashes of the passwords.
+//! The users of a migration, and the protection of its keys. Only a snapshot has the hashes of the passwords.
+//!
+//! No key that etcd protects arrives in an open cluster. If etcd's users are copied, they are enabled before the first
+//! key, and the migration continues as one of them. Otherwise the cluster needs rules of its own.
 
-use raftkv_client::{AuthImport, Client, RuleSource};
+use raftkv_client::{AuthImport, Client, KeySpan, RuleSource};
 use serde::{Deserialize, Serialize};
 
-use super::held::Progress;
+use super::MigrationError;
+use super::source::Source;
 use crate::outcome::{Trouble, counted};
 
 /// The state of authentication in a snapshot.
@@ -51,50 +55,31 @@ pub(super) async fn copy(client: &Client, wanted: AuthImport) -> Result<(), Trou
     Ok(())
 }
 
-/// The way in which etcd checks its clients.
-#[derive(Clone, Copy)]
-pub(super) enum Protection {
-    /// By users, which are enabled here at the end.
-    CopiedUsers,
-    /// By users, which are not copied.
-    OtherUsers,
-    Certificates,
-}
-
-/// Warns if the keys can have less protection than in etcd.
-pub(super) async fn warn(client: &Client, protection: Protection) -> Result<(), Trouble> {
-    let is_open = client.auth().status().await?.rules == RuleSource::None;
-    let warning = match (protection, is_open) {
-        (Protection::CopiedUsers, true) => {
-            "this cluster serves the keys WITHOUT authentication until --finish; to protect them earlier, run \
-             `kvctl auth enable`, and continue as a user with the role root"
-        }
-        (Protection::OtherUsers, true) => {
-            "this cluster has users or roles of its own, so those of etcd are not copied, and it serves the keys \
-             WITHOUT authentication; run `kvctl auth enable`"
-        }
-        (Protection::OtherUsers, false) => {
-            "this cluster has rules of its own, so the users and roles of etcd are not copied: check that each \
-             client can log in here"
-        }
-        (Protection::Certificates, true) => {
-            "this cluster serves the keys WITHOUT authentication, unless it requires client certificates"
-        }
-        _ => return Ok(()),
-    };
-    eprintln!("kvctl: warning: {warning}");
-    Ok(())
-}
-
-/// Enables authentication if etcd has it. `kvctl` may have no rights afterwards.
-pub(super) async fn enable(client: &Client, progress: &Progress) -> Result<(), Trouble> {
-    if progress.copies_users && progress.users.is_some_and(|users| users.are_enabled) {
-        client.auth().enable().await.inspect_err(|_| {
-            eprintln!(
-                "kvctl: the keys are migrated, but authentication is NOT enabled: run `kvctl auth enable`"
-            );
-        })?;
+/// Enables the copied users, unless an earlier run has done so.
+pub(super) async fn enable(client: &Client) -> Result<(), Trouble> {
+    if client.auth().status().await?.rules != RuleSource::Users {
+        client.auth().enable().await?;
         eprintln!("kvctl: authentication is enabled, with the users of etcd");
     }
     Ok(())
+}
+
+/// Refuses a cluster that would serve protected keys of this range to any client.
+pub(super) async fn require_protection(
+    source: &Source,
+    client: &Client,
+    span: &KeySpan,
+) -> Result<(), Trouble> {
+    if !source.needs_protection() {
+        return Ok(());
+    }
+    let status = client.auth().status().await?;
+    let overlaps = |public: KeySpan| public.contains(&span.from) || span.contains(&public.from);
+    match status.rules {
+        RuleSource::None => Err(MigrationError::Open.into()),
+        RuleSource::Users if status.public.iter().any(|public| overlaps(public.span())) => {
+            Err(MigrationError::Public.into())
+        }
+        _ => Ok(()),
+    }
 }
