@@ -52,6 +52,7 @@ archive:
   # A PersistentVolumeClaim, in place of a bucket. With ext4, 30 days need the inodes of 21 GiB.
   existingClaim: ""
   keep: 30d
+  # At most as long as `keep`.
   fullEvery: 1d
   # Public keys of age-keygen (age1...) to which the archive is encrypted.
   encryptTo: []
@@ -74,6 +75,8 @@ restore:
   # A time such as "2026-03-01T12:00:00Z", or a revision. Default: the newest state.
   at: ""
   revision: 0
+  # Restore the users and tokens as they were at that point, although access was revoked later.
+  keepAccess: false
   # For an encrypted archive: a Secret whose entry `key` is the file of age-keygen. Delete it after the restore.
   keySecret: ""
 

@@ -70,6 +70,12 @@ the_archiver_gets_public_keys_and_only_the_restore_the_secret_one() {
         part restore restore.existingClaim=a,restore.keySecret=k
 }
 
+a_restore_keeps_revoked_access_only_on_request() {
+    local chart=$work/unchecked
+    prints '*/extract/state]*' part restore restore.existingClaim=a
+    prints '*/extract/state, --keep-access]*' part restore restore.existingClaim=a,restore.keepAccess=true
+}
+
 the_archiver_has_only_a_user_for_backups() {
     local values=archive.existingClaim=a
     prints '*KVCTL_USER, value: raftkv-archiver}*items: ?{key: ca.crt, path: ca.crt}?}}*secretName: "raftkv-archiver"*' \
@@ -191,6 +197,7 @@ END
 check the_chart_is_valid_and_has_the_version_of_the_programs the_alerts_are_those_of_the_manual \
     each_option_changes_the_resources the_certificate_of_cert_manager_fits_the_nodes \
     the_archiver_gets_public_keys_and_only_the_restore_the_secret_one the_archiver_has_only_a_user_for_backups \
+    a_restore_keeps_revoked_access_only_on_request \
     the_archiver_restarts_with_each_generated_password a_wrong_public_key_is_refused \
     numbers_and_booleans_are_taken_as_meant_or_refused each_pod_takes_resources_labels_annotations_and_placement \
     the_jobs_have_the_limits_and_the_machines_of_the_nodes_by_default the_values_of_the_first_chart_are_enough \

@@ -37,7 +37,7 @@
 {{- fail (printf "%s.url and %s.existingClaim are both set: remove one" $key $key) }}
 {{- else if and .url (not .existingSecret) (not .serviceAccountName) }}
 {{- fail (printf "%s.url needs credentials: set %[1]s.existingSecret or %[1]s.serviceAccountName" $key) }}
-{{- else if and (not .url) (not .existingClaim) (or .existingSecret .serviceAccountName .at .revision .encryptTo .keySecret) }}
+{{- else if and (not .url) (not .existingClaim) (or .existingSecret .serviceAccountName .at .revision .encryptTo .keySecret .keepAccess) }}
 {{- fail (printf "%s names no archive: set %[1]s.url or %[1]s.existingClaim" $key) }}
 {{- end }}
 {{- end }}

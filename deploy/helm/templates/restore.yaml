@@ -45,7 +45,7 @@ spec:
       initContainers:
         - name: extract
           {{- include "raftkv.jobContainer" . | nindent 10 }}
-          command: [kvctl, archive, extract, {{ include "raftkv.archiveUrl" $restore }}, /extract/state{{ if $restore.keySecret }}, --key-file=/key/key{{ end }}]
+          command: [kvctl, archive, extract, {{ include "raftkv.archiveUrl" $restore }}, /extract/state{{ if $restore.keySecret }}, --key-file=/key/key{{ end }}{{ if $restore.keepAccess }}, --keep-access{{ end }}]
           {{- with $restore.at }}
           args: [--at, {{ quote . }}]
           {{- end }}

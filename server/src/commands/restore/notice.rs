@@ -13,8 +13,9 @@ use crate::store::{StoreError, StoreNumber, flush_metadata_in, tables_in};
 const MAX_NAMES: usize = 20;
 
 const ADVICE: &str = "\
-Users that were deleted and tokens that were revoked after that time are back. Passwords and roles are those of that \
-time. Repeat such changes in the new cluster before clients can reach it:
+Users that were deleted and tokens that were revoked after that time are back, with the passwords and roles of that \
+time, unless `kvctl archive extract` has applied those revocations. Repeat the others in the new cluster before \
+clients can reach it:
   kvctl token revoke NAME
   kvctl user delete NAME
   kvctl user passwd NAME

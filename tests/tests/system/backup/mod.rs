@@ -5,6 +5,7 @@ mod archive;
 mod ids;
 pub(crate) mod login_key;
 mod recover;
+mod replacing;
 pub(crate) mod restore;
 
 use std::path::{Path, PathBuf};

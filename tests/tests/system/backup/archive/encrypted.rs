@@ -12,7 +12,7 @@ pub(super) struct Key {
 }
 
 impl Key {
-    fn named(name: &str) -> Outcome<Key> {
+    pub(super) fn named(name: &str) -> Outcome<Key> {
         let file = format!(
             "{}/../client/tests/backup_keys/{name}.key",
             env!("CARGO_MANIFEST_DIR")

@@ -51,6 +51,23 @@ fn the_archiver_repairs_a_directory_after_each_loss() -> Outcome {
 }
 
 #[test]
+fn expiry_keeps_the_last_good_backup_until_a_new_one_replaces_the_damaged_one() -> Outcome {
+    let cluster = start_nodes(1);
+    cluster.set(0, "k", "v");
+    Logged::start(&cluster, "run archive --interval 50ms --full-every 1ms", &[]).says(COMPLETE, 2);
+    let backups = fs::read_dir(cluster.directory().join("archive/full"))?.flatten();
+    let newest = backups.map(|file| file.path()).max().ok_or("no backup")?;
+    let mut file = fs::read(&newest)?;
+    file[20] ^= 1;
+    fs::write(&newest, file)?;
+    let archiver = Logged::start(&cluster, "run archive --interval 50ms --keep 1ms --force", &[]);
+    archiver.says("is unusable, so an older full backup stays", 1);
+    Logged::start(&cluster, "extract archive state", &[]).ends(0, "extracted 1 key");
+    archiver.says(COMPLETE, 1);
+    Ok(())
+}
+
+#[test]
 fn a_mistyped_bucket_is_refused_unless_it_has_an_archive() {
     let cluster = start_nodes(1);
     for url in ["s3:/b/x", "s3:b/x", "s3//b/x"] {
@@ -58,13 +75,15 @@ fn a_mistyped_bucket_is_refused_unless_it_has_an_archive() {
     }
     assert!(!cluster.directory().join("s3:").exists());
     Logged::start(&cluster, "run ./s3:/b/x", &[]).says(COMPLETE, 1);
-    let continued = Logged::start(&cluster, "run s3:/b/x", &[]);
-    continued.says("warning: s3:/b/x names the local directory", 1);
-    continued.says("archiving the changes", 1);
+    for url in ["s3:/b/x", "gs:/b/x"] {
+        Logged::start(&cluster, &format!("run {url}"), &[]).ends(2, "names the local directory");
+    }
+    assert!(!cluster.directory().join("gs:").exists());
+    Logged::start(&cluster, "run s3:/b/x --force", &[]).says("archiving the changes", 1);
 }
 
 #[test]
-fn a_data_directory_gets_a_question_or_a_warning() -> Outcome {
+fn a_data_directory_gets_a_question_or_a_refusal() -> Outcome {
     let cluster = start_nodes(1);
     let data = cluster.data_directory(0);
     let run = format!("run {}", data.display());
@@ -78,9 +97,14 @@ fn a_data_directory_gets_a_question_or_a_warning() -> Outcome {
         "{screen}"
     );
     assert!(!data.join("changes").exists());
-    let below = Logged::start(&cluster, &format!("{run}/below"), &[]);
-    below.says(COMPLETE, 1);
-    below.says("is the data directory of a node", 1);
+    fs::create_dir(data.join("below"))?;
+    std::os::unix::fs::symlink(data.join("below"), cluster.directory().join("link"))?;
+    for run in [&format!("{run}/new"), "run link/new"] {
+        Logged::start(&cluster, run, &[]).ends(2, "is the data directory of a node");
+    }
+    for accepted in ["../beside", "below --force"] {
+        Logged::start(&cluster, &format!("{run}/{accepted}"), &[]).says(COMPLETE, 1);
+    }
     Ok(())
 }
 
@@ -97,16 +121,15 @@ fn a_short_keep_deletes_nothing_until_it_is_confirmed() -> Outcome {
         code == Some(2) && screen.contains("is shorter than --full-every"),
         "{screen}"
     );
-    let unconfirmed = Logged::start(&cluster, run, &[]);
-    unconfirmed.says(COMPLETE, 4);
-    unconfirmed.says("no file is deleted; add --force", 1);
+    Logged::start(&cluster, "run archive", &[]).says(COMPLETE, 1);
+    for unconfirmed in [run, "run archive --keep 12h"] {
+        Logged::start(&cluster, unconfirmed, &[]).ends(2, "add --force");
+    }
     let first = cluster.directory().join("archive/changes/000000000001");
     assert!(first.exists());
-    drop(unconfirmed);
     let forced = Logged::start(&cluster, &format!("{run} --force"), &[]);
     eventually("the first file is deleted", || !first.exists());
     assert!(!forced.log().contains("warning"));
-    Logged::start(&cluster, "run other --keep 12h", &[]).says("older times are deleted", 1);
     Ok(())
 }
 

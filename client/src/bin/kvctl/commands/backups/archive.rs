@@ -9,8 +9,9 @@
 //! clock.rs      jumps of the leaders' clocks                pure
 //! passes.rs     the state that belongs to a time            pure
 //! cut.rs        changes, leases and users up to a point     pure
+//! users.rs      later revocations in the users of a state   pure
+//! revocations.rs   the search for those revocations
 //! doubts.rs     probable typing errors
-//! later_users.rs   changes of users that a restore takes back
 //! sorter.rs     records and changes by key, in temporary files
 //! storage.rs    a directory or a bucket
 //! cluster.rs    requests to the cluster
@@ -37,11 +38,11 @@ mod files;
 mod format;
 mod inspect;
 mod key_sets;
-mod later_users;
 mod log;
 mod passes;
 mod plan;
 mod recorder;
+mod revocations;
 mod run;
 mod sealing;
 mod search;
@@ -49,6 +50,7 @@ mod sorter;
 mod storage;
 #[cfg(test)]
 mod tests;
+mod users;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -64,6 +66,8 @@ use crate::input::times;
 use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::{self, Format};
 use crate::running::signals::{Asked, Signals};
+pub(super) use doubts::confirm_outside_data;
+pub(super) use error::ArchiveError;
 use plan::Target;
 use storage::{Bucket, Directory, Location, Place};
 
@@ -92,7 +96,8 @@ enum Command {
     Run(Run),
     /// Write the state at one point to a file, for `raftkv restore` or for import
     ///
-    /// The file has the keys, leases and users, but no history. The default is the newest state.
+    /// The file has the keys, leases and users, but no history. The default is the newest state. In an earlier state,
+    /// access that was revoked later stays revoked, and users have their newest passwords.
     ///
     /// Example: kvctl archive extract s3://backups/raftkv noon.raftkv --at 2026-03-01T12:00:00Z
     Extract(Extract),
@@ -139,7 +144,7 @@ struct Run {
     /// Time between two copies of the new changes
     #[arg(long, value_name = "DURATION", value_parser = parse_positive, default_value = "2s")]
     interval: Duration,
-    /// Accept a --keep below --full-every, and an unusual directory, without a question
+    /// Accept a --keep below --full-every, and an unusual directory
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -161,6 +166,9 @@ struct Extract {
     /// Write the keys with this prefix as lines of JSON, for import. Keys with a lease are left out
     #[arg(short, long)]
     prefix: Option<OsString>,
+    /// Keep the users, passwords, tokens and permissions as they were, although access was revoked later
+    #[arg(long)]
+    keep_access: bool,
     /// Directory in which the keys and values are sorted. Default: that of FILE, or $TMPDIR for standard output
     #[arg(long, value_name = "DIRECTORY")]
     temp_dir: Option<PathBuf>,
@@ -265,11 +273,11 @@ impl ArchiveArguments {
                     key_texts: run.encrypt_to.texts(),
                     interval: run.interval,
                     full_every: run.full_every,
-                    keep: match run.keep {
-                        Some(keep) if !run.force => doubts::confirm_keep(keep, run.full_every)?,
-                        keep => keep,
-                    },
+                    keep: run.keep,
                 };
+                if let Some(keep) = run.keep.filter(|_| !run.force) {
+                    doubts::confirm_keep(keep, run.full_every)?;
+                }
                 run::say(&format!("the archive is {place}"));
                 endpoints::choose(storage, options).await?;
                 let nodes = cluster::Nodes::new(options)?;
@@ -316,6 +324,7 @@ impl Extract {
             temporary: &self.temporary(),
             keys: &self.key_files.keys()?,
             encrypt_to: encrypt_to.as_ref(),
+            keeps_access: self.keep_access,
         };
         let extracted = request.run(storage).await?;
         let (keys, point) = (output::number_of_keys(extracted.keys), extracted.point);

@@ -8,7 +8,7 @@ use raftkv_tls::encryption::Locked;
 
 use super::clock::Setback;
 use super::error::{ArchiveError, damage_in, failed};
-use super::files::{read_header, read_identity, read_setbacks, read_trailer};
+use super::files::{check_restorable, read_header, read_identity, read_setbacks, read_trailer};
 use super::format::{Folder, Header, Name, Trailer};
 use super::plan::{self, Chain, Target, Unusable};
 use super::storage::{ALL, Listed, Storage};
@@ -89,7 +89,7 @@ impl Catalog {
             if catalog.is_foreign(storage, &backup, &last).await? {
                 catalog.backups.retain(|other| *other != backup);
                 let name = Folder::Full.file(backup.number);
-                catalog.problems.0.insert(name, "it belongs to another archive");
+                catalog.problems.0.insert(name, FOREIGN);
             } else {
                 catalog.chains.extend(Chain::new(backup, last, &catalog.setbacks));
             }
@@ -208,6 +208,7 @@ impl Catalog {
 }
 
 pub(super) const MISSING: &str = "it is missing";
+pub(super) const FOREIGN: &str = "it belongs to another archive";
 pub(super) const WITHHELD: &str = "the storage refuses to read it (cold storage, or a missing permission)";
 
 /// Lists the files from a number on.
@@ -274,16 +275,26 @@ async fn last_of_span(
 
 /// Deletes the files that no time from `keep_from_us` on needs, and returns their number. Backups go first, so that
 /// an interruption leaves none without its segments.
+///
+/// A backup replaces the older ones only after it was read to its end. The damage that this finds goes to `problems`.
 pub(super) async fn expire(
     storage: &impl Storage,
     setbacks: &[Setback],
-    keep_from_us: u64,
-    present_us: u64,
+    (keep_from_us, present_us): (u64, u64),
+    problems: &mut Problems,
 ) -> Result<usize, Trouble> {
     let files = list(storage, Folder::Full, ALL.start).await?;
-    let backups = read_backups(storage, &files, &mut Problems::default()).await?;
-    let Some(kept) = plan::first_kept((&backups, setbacks), keep_from_us, present_us) else {
-        return Ok(0);
+    let mut backups = read_backups(storage, &files, &mut Problems::default()).await?;
+    let kept = loop {
+        let kept = plan::first_kept((&backups, setbacks), keep_from_us, present_us);
+        let Some(place) = backups.iter().position(|backup| Some(backup.number) == kept) else {
+            return Ok(0);
+        };
+        let backup = backups.remove(place);
+        let is_oldest = files.first().is_some_and(|file| file.number == backup.number);
+        if is_oldest || problems.note(check_restorable(storage, backup).await)?.is_some() {
+            break backup.number;
+        }
     };
     let (backups, mut needed) = (delete_before(storage, Folder::Full, kept).await, kept);
     if backups.is_err() {

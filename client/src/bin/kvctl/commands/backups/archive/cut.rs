@@ -170,6 +170,12 @@ impl Cut {
         &self.users
     }
 
+    /// Replaces those rows. A cluster that was raised later needs the first version that has users.
+    pub(super) fn replace_users(&mut self, rows: Vec<(Bytes, Bytes)>) {
+        self.users = rows;
+        self.cluster_version = self.cluster_version.max(ClusterVersion::V2);
+    }
+
     /// Log time of the state. It pauses without a leader, so the next known moment limits it.
     pub(super) fn log_time_us(&self) -> u64 {
         let Some(moment) = self.moment else { return 0 };

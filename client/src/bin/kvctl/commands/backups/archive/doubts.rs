@@ -23,17 +23,9 @@ pub(super) fn refuse_mistyped_bucket(path: &Path) -> Result<(), ArchiveError> {
     )))
 }
 
-/// Asks whether an unusual directory is intended. `absolute` is the full form of `typed`.
+/// Guards an unusual directory. `absolute` is the full form of `typed`.
 pub(super) fn confirm_directory(typed: &Path, absolute: &Path) -> Result<(), Trouble> {
-    let is_data = |path: &&Path| ["identity", "LOCK"].iter().all(|name| path.join(name).is_file());
-    let first = typed.iter().next().unwrap_or_default().to_string_lossy();
-    if let Some(data) = absolute.ancestors().find(is_data) {
-        let doubt = format!(
-            "{} is the data directory of a node, and the archive would be lost with it",
-            data.display()
-        );
-        confirm::doubtful_argument(&doubt, "choose another disk")?;
-    } else if first.len() > "C:".len() && first.ends_with(':') {
+    if looks_remote(typed) {
         let doubt = format!(
             "{} names the local directory {}",
             typed.display(),
@@ -41,19 +33,62 @@ pub(super) fn confirm_directory(typed: &Path, absolute: &Path) -> Result<(), Tro
         );
         confirm::doubtful_argument(&doubt, "a bucket is s3://BUCKET/PREFIX")?;
     }
-    Ok(())
+    confirm_outside_data(absolute)
 }
 
-/// Asks whether a `keep` below the time between the full backups is intended. Returns the value to use.
-pub(super) fn confirm_keep(keep: Duration, full_every: Duration) -> Result<Option<Duration>, Trouble> {
+/// Returns whether a path begins like a URL, or like a target of `scp`. A single letter is a drive.
+fn looks_remote(path: &Path) -> bool {
+    let first = path.iter().next().unwrap_or_default().to_string_lossy();
+    first.split_once(':').is_some_and(|(name, rest)| {
+        name.len() > 1 && (rest.is_empty() || name.chars().all(char::is_alphabetic))
+    })
+}
+
+/// Guards a backup or an archive in the data directory of a node.
+pub(crate) fn confirm_outside_data(path: &Path) -> Result<(), Trouble> {
+    let is_data = |path: &&Path| ["identity", "LOCK"].iter().all(|name| path.join(name).is_file());
+    // Links and `..` can lead into a data directory, or out of it.
+    let path = Path::new(".").join(path);
+    let existing = path.ancestors().find_map(|path| path.canonicalize().ok());
+    let Some(data) = existing.iter().flat_map(|path| path.ancestors()).find(is_data) else {
+        return Ok(());
+    };
+    let doubt = format!(
+        "{} is the data directory of a node, and the backup would be lost with it",
+        data.display()
+    );
+    confirm::doubtful_argument(&doubt, "choose another disk")
+}
+
+/// Guards a `keep` below the time between the full backups, which probably has a wrong unit.
+pub(super) fn confirm_keep(keep: Duration, full_every: Duration) -> Result<(), Trouble> {
     if keep >= full_every {
-        return Ok(Some(keep));
+        return Ok(());
     }
     let doubt = format!(
-        "--keep {} is shorter than --full-every {} (m means minutes, a month is 30d)",
+        "--keep {} is shorter than --full-every {}, and older times are deleted",
         format_duration(keep),
         format_duration(full_every)
     );
-    confirm::doubtful_change(&doubt)?;
-    Ok(Some(keep))
+    confirm::doubtful_argument(&doubt, "m means minutes, and a month is 30d")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_colon_after_a_scheme_or_a_host_looks_remote() {
+        for path in ["gs:/bucket/x", "gs:bucket/x", "root@backup1:/archive"] {
+            assert!(looks_remote(Path::new(path)), "{path}");
+        }
+        for path in [
+            "./gs:/bucket",
+            "/mnt/gs:",
+            "C:/archive",
+            "archive-2027-01-08T09:12",
+        ] {
+            assert!(!looks_remote(Path::new(path)), "{path}");
+        }
+    }
 }

@@ -63,6 +63,11 @@ pub(crate) enum ArchiveError {
     Unusable(Box<Unusable>),
     #[error("{0}")]
     Unclear(Unclear),
+    #[error(
+        "with the later revocations, no administrator could log in to a cluster with this state: extract a later state, \
+         or add --keep-access, which keeps the users as they were, and repeat the revocations in the new cluster"
+    )]
+    NoAdministrator,
     #[error("a newer version of raftkv has created this archive: use its kvctl")]
     NewerFormat,
     #[error(

@@ -14,8 +14,8 @@ use super::cut::Cut;
 use super::error::{ArchiveError, damage_in, damaged, lock_in};
 use super::files::{Records, Segments};
 use super::format::{Folder, Trailer};
-use super::later_users::{self, Users};
 use super::plan::{Chain, Point, Target};
+use super::revocations;
 use super::search;
 use super::sorter::{Effect, Sorter};
 use super::storage::{Listed, Storage};
@@ -38,6 +38,8 @@ pub(super) struct Extract<'a> {
     pub(super) temporary: &'a Path,
     pub(super) keys: &'a SecretKeys,
     pub(super) encrypt_to: Option<&'a PublicKeys>,
+    /// True if the users stay as they were at the target.
+    pub(super) keeps_access: bool,
 }
 
 /// A state that was written.
@@ -111,14 +113,11 @@ impl Extract<'_> {
                     problems.0.insert(name, reason);
                 }
                 None => {
-                    let cut = cut?;
-                    let (users, included) = (Users::of(cut.users()), cut.included);
-                    let extracted = self.write(cut, sorter)?;
-                    if self.prefix.is_none() && self.target != Target::Newest {
-                        let state = (extracted.point, included);
-                        later_users::report(storage, (&catalog.segments, self.keys), state, &users).await;
+                    let mut cut = cut?;
+                    if self.prefix.is_none() && self.target != Target::Newest && !self.keeps_access {
+                        revocations::revoke(storage, (&catalog, self.keys), &mut cut).await?;
                     }
-                    return Ok(extracted);
+                    return self.write(cut, sorter);
                 }
             }
         }

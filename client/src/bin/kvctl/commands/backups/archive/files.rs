@@ -9,9 +9,9 @@ use futures_util::future::join_all;
 use raftkv_protocol::archive::StateRecord;
 use raftkv_tls::encryption::SecretKeys;
 
-use super::catalog::{MISSING, WITHHELD};
+use super::catalog::{FOREIGN, MISSING, WITHHELD, listed};
 use super::clock::Setback;
-use super::error::{ArchiveError, damaged, failed, refused};
+use super::error::{ArchiveError, damaged, failed, lock_in, refused};
 use super::format::{
     self, Claim, Folder, Header, Identity, Name, SEAL_BYTES, Segment, TRAILER_BYTES, TRUNCATED, Trailer,
 };
@@ -72,6 +72,36 @@ pub(super) async fn read_trailer(storage: &impl Storage, file: Listed) -> Result
 pub(super) async fn read_setbacks(storage: &impl Storage, file: Listed) -> Result<Vec<Setback>, Trouble> {
     let name = Folder::Clock.file(file.number);
     format::decode_setbacks(read(storage, name, 0..file.size_bytes).await?).map_err(damaged(name))
+}
+
+/// Checks the checksums of a full backup, and of the segments without which it restores nothing. That needs no key.
+pub(super) async fn check_restorable(storage: &impl Storage, backup: Trailer) -> Result<(), Trouble> {
+    let keys = SecretKeys::default();
+    for number in backup.number.. {
+        let files = listed(storage, Folder::Changes, number..number + 1).await?;
+        let missing = || damaged(Folder::Changes.file(number))(MISSING);
+        let header = read_header(storage, *files.first().ok_or_else(missing)?).await?;
+        if (header.source, header.span) != (backup.source, backup.span)
+            || number == backup.number && header.seal != backup.seal
+        {
+            return Err(damaged(Folder::Full.file(backup.number))(FOREIGN));
+        }
+        if let Some(read) = Segments::new(storage, &files, &keys).next().await
+            && lock_in(&read).is_none()
+        {
+            read?;
+        }
+        if header.through.revision >= backup.revision {
+            break;
+        }
+    }
+    let mut records = Records::new(storage, backup, &keys);
+    loop {
+        let read = records.next().await;
+        if lock_in(&read).is_none() && read?.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Reader of segments in order. It continues after a damaged one.

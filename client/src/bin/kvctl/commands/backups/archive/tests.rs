@@ -63,6 +63,7 @@ async fn extract_file(
         temporary: directory.path(),
         keys: &encrypted::secret_keys(),
         encrypt_to: None,
+        keeps_access: true,
     };
     let outcome = extract.run(storage).await;
     let files = std::fs::read_dir(directory.path()).expect("a directory").count();
@@ -157,6 +158,13 @@ async fn catalog(storage: &Memory) -> Catalog {
 
 async fn verify(storage: &impl Storage) -> Result<Catalog, Trouble> {
     inspect::verify(storage, &encrypted::secret_keys()).await
+}
+
+/// Returns the number of deleted files, and the damage that has kept others.
+async fn expire_before(storage: &Memory, keep_from_us: u64) -> (usize, Problems) {
+    let mut problems = Problems::default();
+    let deleted = expire(storage, &[], (keep_from_us, u64::MAX), &mut problems).await;
+    (deleted.expect("no faults"), problems)
 }
 
 /// Runs an archiver until it fails.
@@ -313,25 +321,16 @@ async fn expiry_keeps_every_kept_time_and_nothing_before_its_backup() {
     };
     during(&storage, &world, work).await;
     let backups = catalog(&storage).await.backups;
-    assert_eq!(
-        expire(&storage, &[], backups[0].time_us - 1, u64::MAX)
-            .await
-            .expect("no faults"),
-        0
-    );
+    assert_eq!(expire_before(&storage, backups[0].time_us - 1).await.0, 0);
     for pair in backups.windows(2) {
         for (keep_from_us, first) in [(pair[1].time_us - 1, pair[0]), (pair[1].time_us, pair[1])] {
-            expire(&storage, &[], keep_from_us, u64::MAX)
-                .await
-                .expect("no faults");
+            expire_before(&storage, keep_from_us).await;
             assert_eq!(check(&storage, &world, Target::Time(keep_from_us)).await, None);
             let left = catalog(&storage).await;
             assert_eq!((left.backups[0], left.segments[0].number), (first, first.number));
         }
     }
-    expire(&storage, &[], u64::MAX, u64::MAX)
-        .await
-        .expect("no faults");
+    expire_before(&storage, u64::MAX).await;
     assert_eq!(check(&storage, &world, Target::Newest).await, None);
 
     let wrong_clock = Trailer {

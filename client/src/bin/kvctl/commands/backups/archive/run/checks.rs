@@ -134,7 +134,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
     }
 
     /// Continues with the files that are left. `backup` and the segments through `last` had existed.
-    async fn note_loss(
+    pub(super) async fn note_loss(
         &self,
         name: Name,
         known: Problems,

@@ -7,8 +7,9 @@ use raftkv_protocol::archive::ChangesRequest;
 use tokio::time::sleep;
 
 use super::{Archiver, Settings, microseconds, say};
-use crate::commands::backups::archive::catalog::{Catalog, expire};
+use crate::commands::backups::archive::catalog::{Catalog, Problems, expire};
 use crate::commands::backups::archive::cluster::Cluster;
+use crate::commands::backups::archive::format::Folder;
 use crate::commands::backups::archive::storage::Storage;
 use crate::outcome::{Trouble, counted};
 
@@ -27,7 +28,8 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
 
     pub(super) async fn delete_old_files(&self) {
         let Some(keep) = self.settings.keep else { return };
-        match self.expire_after(keep).await {
+        let mut problems = Problems::default();
+        match self.expire_after(keep, &mut problems).await {
             Ok(0) => {}
             Ok(count) => say(&format!(
                 "deleted {} that no kept time needs",
@@ -35,10 +37,23 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             )),
             Err(trouble) => say(&format!("old files remain for now: {trouble}")),
         }
+        for (name, reason) in &problems.0 {
+            say(&format!(
+                "{name} is unusable, so an older full backup stays: {reason}"
+            ));
+        }
+        // The regular check reads only the end of the newest backup, and would not replace it.
+        if let Some((backup, last)) = self.backup.get().zip(self.last_number())
+            && let name = Folder::Full.file(backup.number)
+            && problems.0.contains_key(&name)
+            && let Err(trouble) = self.note_loss(name, problems, backup, last).await
+        {
+            self.warn(&trouble);
+        }
     }
 
     /// Asks the cluster for the time, so nothing expires while it is down.
-    async fn expire_after(&self, keep: Duration) -> Result<usize, Trouble> {
+    async fn expire_after(&self, keep: Duration, problems: &mut Problems) -> Result<usize, Trouble> {
         let page = self.cluster.changes(ChangesRequest::default()).await?.page;
         let Some(present) = page.present.filter(|_| page.source == self.source) else {
             return Ok(0);
@@ -47,13 +62,8 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         let leader_us = present.moment.time_us;
         let local_us = microseconds(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
         let keep_from_us = leader_us.min(local_us).saturating_sub(microseconds(keep));
-        expire(
-            self.storage,
-            &self.setbacks().await?,
-            keep_from_us,
-            leader_us.max(local_us),
-        )
-        .await
+        let times_us = (keep_from_us, leader_us.max(local_us));
+        expire(self.storage, &self.setbacks().await?, times_us, problems).await
     }
 
     /// Removes the files that earlier archivers have not finished. A live one would have to repeat its write.

@@ -174,8 +174,8 @@ async fn a_time_has_its_true_state_or_is_refused_whatever_the_clocks_do() {
         expire(
             &storage,
             &catalog(&storage).await.setbacks,
-            *keep_from_us,
-            present_us,
+            (*keep_from_us, present_us),
+            &mut Problems::default(),
         )
         .await
         .expect("no faults");

@@ -68,6 +68,33 @@ pub(super) async fn an_older_full_backup_replaces_a_damaged_one() {
 }
 
 #[tokio::test]
+pub(super) async fn expiry_keeps_the_last_backup_that_can_be_restored() {
+    let (storage, world) = archived(2).await;
+    let (intact, backups) = (storage.files.borrow().clone(), catalog(&storage).await.backups);
+    let (older, newest) = (backups[backups.len() - 2], backups[backups.len() - 1]);
+    for name in [Folder::Full, Folder::Changes].map(|folder| folder.file(newest.number)) {
+        let mut file = intact[&name].to_vec();
+        let at = if name == Folder::Full.file(newest.number) {
+            20
+        } else {
+            file.len() - 1
+        };
+        file[at] ^= 1;
+        storage.files.borrow_mut().insert(name, file.into());
+        let (_, problems) = expire_before(&storage, u64::MAX).await;
+        assert_eq!(Vec::from_iter(problems.0.into_keys()), [name]);
+        assert_eq!(catalog(&storage).await.backups[0], older);
+        assert_eq!(
+            check(&storage, &world, Target::Revision(older.revision)).await,
+            None
+        );
+        storage.files.replace(intact.clone());
+    }
+    assert_eq!(expire_before(&storage, u64::MAX).await.1, Problems::default());
+    assert_eq!(catalog(&storage).await.backups, [newest]);
+}
+
+#[tokio::test]
 pub(super) async fn an_archive_without_a_usable_full_backup_is_reported_as_lost() {
     let (storage, world) = archived(2).await;
     for backup in catalog(&storage).await.backups {

@@ -62,6 +62,7 @@ with_keys! {
     clocks::a_time_has_its_true_state_after_a_short_jump_in_either_direction,
     damage::verify_names_each_damaged_file_and_no_extract_is_wrong,
     damage::an_older_full_backup_replaces_a_damaged_one,
+    damage::expiry_keeps_the_last_backup_that_can_be_restored,
     damage::an_archive_without_a_usable_full_backup_is_reported_as_lost,
     damage::an_archiver_takes_a_full_backup_after_a_damaged_last_segment,
     losses::the_report_follows_each_loss_and_a_full_backup_repairs_it,
