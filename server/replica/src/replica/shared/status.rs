@@ -69,7 +69,10 @@ impl Core {
 
     /// Refusal for a write that may have been applied, or may be applied later.
     pub(crate) fn unknown(&self, why: &str) -> Response {
-        let message = format!("the write may or may not have happened: {why}; read the key before you retry");
+        let message = format!(
+            "the write may or may not have happened: {why}; if it has an idempotency key, repeat it with the same \
+             key; otherwise read the key before you retry"
+        );
         self.refusal(ErrorCode::OutcomeUnknown, &message)
     }
 
