@@ -73,10 +73,7 @@ fn restore_and_print(
     } = &begun;
     let which = match is_of_etcd {
         true => "as in etcd. Restart the clients that have seen a later revision",
-        false => {
-            "higher than any revision the old cluster can have reached. If an earlier restore or recovery of that cluster has \
-             served clients, its revisions can be higher: restart those clients, and reset the fencing tokens that other systems keep"
-        }
+        false => "higher than any revision the old cluster can have reached",
     };
     tell(format_args!(
         "{} is now the only member of the new cluster {}, history epoch {}, at revision {revision}, {which}.",

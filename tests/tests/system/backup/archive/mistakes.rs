@@ -51,7 +51,7 @@ fn the_archiver_repairs_a_directory_after_each_loss() -> Outcome {
 }
 
 #[test]
-fn expiry_keeps_the_last_good_backup_until_a_new_one_replaces_the_damaged_one() -> Outcome {
+fn expiry_keeps_the_last_good_backup_and_the_archiver_relies_on_it() -> Outcome {
     let cluster = start_nodes(1);
     cluster.set(0, "k", "v");
     Logged::start(&cluster, "run archive --interval 50ms --full-every 1ms", &[]).says(COMPLETE, 2);
@@ -63,7 +63,7 @@ fn expiry_keeps_the_last_good_backup_until_a_new_one_replaces_the_damaged_one() 
     let archiver = Logged::start(&cluster, "run archive --interval 50ms --keep 1ms --force", &[]);
     archiver.says("is unusable, so an older full backup stays", 1);
     Logged::start(&cluster, "extract archive state", &[]).ends(0, "extracted 1 key");
-    archiver.says(COMPLETE, 1);
+    archiver.says("still leads to the newest state", 1);
     Ok(())
 }
 

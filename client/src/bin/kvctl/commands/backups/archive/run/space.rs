@@ -43,9 +43,10 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             ));
         }
         // The regular check reads only the end of the newest backup, and would not replace it.
-        if let Some((backup, last)) = self.backup.get().zip(self.last_number())
+        if let Some(backup) = self.backup.get()
             && let name = Folder::Full.file(backup.number)
             && problems.0.contains_key(&name)
+            && let last = self.last_number().unwrap_or(backup.number)
             && let Err(trouble) = self.note_loss(name, problems, backup, last).await
         {
             self.warn(&trouble);
