@@ -479,6 +479,7 @@ fn a_migration_into_an_upgraded_cluster_needs_the_raise() {
             "--from-etcd",
             &from,
             "--prefix=moved/",
+            "--force",
             "--finish",
             "--quiet-for=0s",
         ])
