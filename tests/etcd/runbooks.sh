@@ -14,7 +14,7 @@ has() { eventually prints "$2" ctl "$1" --command-timeout 2s get a --print-value
 
 # etcd_is_kept_out NODE: neither etcd nor a job that copies its database succeeds.
 etcd_is_kept_out() {
-    refuses 'No such file' cp "$work/$1/member/snap/db" "$work/copy.db"
+    refuses 'omitting directory' cp "$work/$1/member/snap/db" "$work/copy.db"
     : >"$work/$1.log"
     start_node "$1"
     eventually grep -F 'failed to open database' "$work/$1.log"

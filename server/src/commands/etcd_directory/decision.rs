@@ -35,7 +35,11 @@ pub(super) enum Own {
 pub(super) enum Tie {
     None,
     /// `member` had the mark with this number.
-    Valid(u64),
+    Valid {
+        mark: u64,
+        /// Start scripts saw that `member` has data. Otherwise one may have deleted it as the remains of a failed start.
+        looks_used: bool,
+    },
     /// The record was copied from another place, or a volume has changed. `member` may never have been here.
     Doubtful,
 }
@@ -77,6 +81,8 @@ pub(super) enum Refusal {
     ForeignMember,
     /// `member` is missing, but nothing proves that it was deleted.
     DataWithoutMember,
+    /// `member` was deleted while it looked empty.
+    DeletedAsEmpty,
 }
 
 /// `is_alone`: an import would drop the other members.
@@ -84,7 +90,7 @@ pub(super) fn decide(facts: &Facts, is_alone: bool) -> Result<Plan, Refusal> {
     if let Database::Etcd(seen) = facts.database {
         return match (facts.tie, facts.own, seen) {
             // The tie was written after the link, so somebody has put this database here.
-            (Tie::Valid(_), _, _) => Ok(Plan::Replace),
+            (Tie::Valid { .. }, _, _) => Ok(Plan::Replace),
             (_, _, Seen::Changed) => Err(Refusal::EtcdHasRun),
             (_, Own::Member, Seen::Same) => Ok(Plan::Open),
             (_, Own::Member, Seen::Never) => Err(Refusal::TwoStores),
@@ -98,12 +104,15 @@ pub(super) fn decide(facts: &Facts, is_alone: bool) -> Result<Plan, Refusal> {
         Tie::None if facts.own == Own::Member => Ok(Plan::Open),
         _ if facts.has_etcd_log => Err(Refusal::LogWithoutDatabase),
         Tie::None if facts.own == Own::Empty && is_marked => Err(Refusal::MemberWithoutData),
-        Tie::Valid(_) if !is_marked => Ok(Plan::Wipe),
-        Tie::Valid(mark) if !facts.marks.is_empty() && !facts.marks.contains(&mark) => {
+        Tie::Valid {
+            looks_used: false, ..
+        } if !is_marked => Err(Refusal::DeletedAsEmpty),
+        Tie::Valid { .. } if !is_marked => Ok(Plan::Wipe),
+        Tie::Valid { mark, .. } if !facts.marks.is_empty() && !facts.marks.contains(&mark) => {
             Err(Refusal::ForeignMember)
         }
         Tie::Doubtful if !is_marked => Err(Refusal::DataWithoutMember),
-        Tie::None | Tie::Valid(_) | Tie::Doubtful => Ok(Plan::Open),
+        Tie::None | Tie::Valid { .. } | Tie::Doubtful => Ok(Plan::Open),
     }
 }
 
@@ -111,12 +120,16 @@ pub(super) fn decide(facts: &Facts, is_alone: bool) -> Result<Plan, Refusal> {
 mod tests {
     use super::*;
 
+    fn valid(looks_used: bool) -> Tie {
+        Tie::Valid { mark: 1, looks_used }
+    }
+
     fn all_facts() -> Vec<Facts> {
         let seen = [Seen::Never, Seen::Same, Seen::Changed].map(Database::Etcd);
         let mut all = Vec::new();
         for database in [Database::Missing, Database::Link].into_iter().chain(seen) {
             for own in [Own::Empty, Own::Unfinished, Own::Waiting, Own::Member] {
-                for tie in [Tie::None, Tie::Valid(1), Tie::Doubtful] {
+                for tie in [Tie::None, valid(false), valid(true), Tie::Doubtful] {
                     for marks in [vec![], vec![1], vec![2], vec![1, 2]] {
                         all.extend([false, true].map(|has_etcd_log| Facts {
                             database,
@@ -139,10 +152,14 @@ mod tests {
             .flat_map(|facts| [(facts, false), (facts, true)])
         {
             let plan = decide(facts, is_alone);
-            let is_tied = matches!(facts.tie, Tie::Valid(_));
+            let is_tied = matches!(facts.tie, Tie::Valid { .. });
             let is_gone =
                 facts.database == Database::Missing && facts.marks.is_empty() && !facts.has_etcd_log;
-            assert_eq!(plan == Ok(Plan::Wipe), is_tied && is_gone, "{facts:?}");
+            assert_eq!(
+                plan == Ok(Plan::Wipe),
+                facts.tie == valid(true) && is_gone,
+                "{facts:?}"
+            );
             if facts.own == Own::Member && !is_tied {
                 assert!(matches!(plan, Ok(Plan::Open) | Err(_)), "{facts:?}");
             }

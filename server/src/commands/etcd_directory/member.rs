@@ -14,14 +14,19 @@ const DATABASE: &str = "db";
 /// The subdirectory with the files of etcd.
 const IMPORTED: &str = "imported";
 
-/// The target of the link in the place of etcd's database. Its directory does not exist, so etcd can neither open
-/// nor create the file, and a job that copies it fails. Release 0.3 sees no database, and opens `raftkv`.
-const NOWHERE: &str = "raftkv-has-no-database-here/use-etcdctl-snapshot-save";
+/// The target of the link in the place of etcd's database. It is a directory, so etcd cannot open it and a job that
+/// copies it fails, while a start script finds that it exists and is not empty. Earlier releases know the link by this
+/// text, and left it dangling.
+const PLACEHOLDER: &str = "raftkv-has-no-database-here/use-etcdctl-snapshot-save";
+
+/// The file that keeps [`PLACEHOLDER`] and the directory of etcd's log from being empty.
+const NOTE: &str = "README.txt";
 
 /// The name of a mark has its number between these parts.
 const MARK: (&str, &str) = ("raftkv-", ".txt");
 
-const MARK_TEXT: &str = "\
+/// The content of the mark and of each [`NOTE`].
+const EXPLANATION: &str = "\
 raftkv runs in this data directory, and keeps its data in the subdirectory `raftkv`.
 A copy of `member` is no backup: use `etcdctl snapshot save`.
 If `member` is deleted, the next start is that of an empty node.
@@ -58,9 +63,18 @@ impl Member {
         let path = self.snap.join(DATABASE);
         Ok(match steps::exists(&path)? {
             false => Kind::Missing,
-            true if fs::read_link(&path).is_ok_and(|target| target == Path::new(NOWHERE)) => Kind::Link,
+            true if fs::read_link(&path).is_ok_and(|target| target == Path::new(PLACEHOLDER)) => Kind::Link,
+            // A copy has followed the link, as those of `scp -r` do.
+            true if path.join(NOTE).is_file() => Kind::Link,
             true => Kind::Other,
         })
+    }
+
+    /// A file that was meant to replace the database. `cp` and `mv` put it into the directory behind the link.
+    pub(super) fn misplaced_file(&self) -> io::Result<Option<PathBuf>> {
+        let placeholder = self.snap.join(PLACEHOLDER);
+        let other = steps::names(&placeholder)?.into_iter().find(|name| name != NOTE);
+        Ok(other.map(|name| placeholder.join(name)))
     }
 
     pub(super) fn log_files(&self) -> io::Result<Vec<String>> {
@@ -95,14 +109,14 @@ impl Member {
                 "it has appeared since the start",
             )));
         }
-        steps::create_directory(&self.path)?;
         steps::create_directory(&self.snap)?;
         self.set_mark(mark)?;
+        fill(&self.snap.join(PLACEHOLDER))?;
         if kind != Kind::Link {
             // A file system without links fails here, before etcd's files change.
             let link = self.snap.join("raftkv.link");
             steps::remove(&link)?;
-            steps::change(&link, |link| symlink(NOWHERE, link))?;
+            steps::change(&link, |link| symlink(PLACEHOLDER, link))?;
             if kind == Kind::Other {
                 self.keep_earlier_import()?;
                 keep(&self.snap, &[DATABASE.to_owned()])?;
@@ -110,14 +124,15 @@ impl Member {
             steps::rename(&link, &database)?;
         }
         keep(&self.snap, &names_ending(&self.snap, &[".snap", ".snap.db"])?)?;
-        keep(&self.wal, &self.log_files()?)
+        keep(&self.wal, &self.log_files()?)?;
+        fill(&self.wal)
     }
 
     fn set_mark(&self, mark: u64) -> io::Result<()> {
         let path = |mark: u64| self.snap.join(format!("{}{mark:016x}{}", MARK.0, MARK.1));
         let marks = self.marks()?;
         if !marks.contains(&mark) {
-            steps::change(&path(mark), |path| fs::write(path, MARK_TEXT))?;
+            steps::change(&path(mark), |path| fs::write(path, EXPLANATION))?;
         }
         let mut others = marks.into_iter().filter(|other| *other != mark);
         others.try_for_each(|other| steps::remove(&path(other)))
@@ -131,6 +146,15 @@ impl Member {
             }
         }
         Ok(())
+    }
+}
+
+/// Makes a directory exist and have content, which is how start scripts recognise a member with data.
+fn fill(directory: &Path) -> io::Result<()> {
+    steps::create_directory(directory)?;
+    match steps::exists(&directory.join(NOTE))? {
+        true => Ok(()),
+        false => steps::change(&directory.join(NOTE), |path| fs::write(path, EXPLANATION)),
     }
 }
 

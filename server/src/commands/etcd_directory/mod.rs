@@ -2,8 +2,9 @@
 //! `raftkv` follows what happens to `member`.
 //!
 //! ```text
-//! member/snap/db                  a link to nowhere: etcd does not start, and a copy fails
+//! member/snap/db                  a link to a directory: etcd does not start, and a copy fails
 //! member/snap/raftkv-NUMBER.txt   the mark
+//! member/wal/                     no log; like the link, it shows start scripts that there is data
 //! member/{snap,wal}/imported/     the files of etcd
 //! raftkv/etcd.tie                 the number of the mark
 //! raftkv.old.NUMBER/              the data from before a wipe or another import
@@ -75,6 +76,7 @@ impl Directories {
         is_forced: bool,
         import: impl FnOnce(&EtcdFiles) -> Result<(), ServerError>,
     ) -> Result<(), ServerError> {
+        self.refuse_misplaced_file()?;
         let files = self.etcd_files()?;
         let (database, state) = files.as_ref().map(EtcdFiles::examine).transpose()?.unzip();
         *self.database.lock().unwrap_or_else(PoisonError::into_inner) = database;
@@ -90,6 +92,18 @@ impl Directories {
             self.log_created(&disk);
         }
         Ok(())
+    }
+
+    /// A start that ignored such a file would serve the data that the operator has meant to replace.
+    fn refuse_misplaced_file(&self) -> Result<(), ServerError> {
+        let Some(file) = self.member.misplaced_file().map_err(self.failed())? else {
+            return Ok(());
+        };
+        Err(self.failed()(io::Error::other(format!(
+            "{} was put behind the link `member/snap/db`, and has not replaced it. Move that file away. To restore a \
+             snapshot, replace all of `member` with the one that `etcdutl snapshot restore` makes. Nothing was changed",
+            file.display()
+        ))))
     }
 
     fn etcd_files(&self) -> Result<Option<EtcdFiles>, ServerError> {
@@ -173,7 +187,7 @@ impl Directories {
             .take();
         let tie = self.tie(disk)?;
         let mark = match tie {
-            Tie::Valid(mark) => mark,
+            Tie::Valid { mark, .. } => mark,
             Tie::None | Tie::Doubtful => getrandom::u64().map_err(io::Error::other)?,
         };
         let outcome = self.member.take_out_of_use(mark, database.as_ref());
@@ -196,7 +210,7 @@ impl Directories {
                 self.own.display()
             );
             tie::FILE.remove(disk).map_err(io::Error::other)?;
-        } else if tie != Tie::Valid(mark) {
+        } else if !matches!(tie, Tie::Valid { looks_used: true, .. }) {
             tie::write(disk, &self.own, mark)?;
         }
         Ok(())
@@ -244,6 +258,10 @@ impl Directories {
             Refusal::DataWithoutMember => format!(
                 "{member} is missing, but {own} was copied or a volume has changed, so it may not have been deleted. \
                  To keep the data, {keep}; to start empty, move {own} away"
+            ),
+            Refusal::DeletedAsEmpty => format!(
+                "{member} was deleted, but perhaps only because a start script took it for empty, as it looked under \
+                 an earlier release. To keep the data, {keep}; to start empty, move {own} away"
             ),
         };
         self.failed()(io::Error::other(format!("{problem}. Nothing was changed")))

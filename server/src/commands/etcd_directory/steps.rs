@@ -44,11 +44,13 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
 }
 
+/// Creates a directory and its parents, as far as they are missing.
 pub(super) fn create_directory(path: &Path) -> io::Result<()> {
-    match path.is_dir() {
-        true => Ok(()),
-        false => change(path, |path| fs::create_dir(path)),
+    if path.is_dir() || path.as_os_str().is_empty() {
+        return Ok(());
     }
+    path.parent().map_or(Ok(()), create_directory)?;
+    change(path, |path| fs::create_dir(path))
 }
 
 pub(super) fn remove(path: &Path) -> io::Result<()> {

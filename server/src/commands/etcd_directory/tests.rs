@@ -114,10 +114,29 @@ impl Site {
             has_etcd_log: false,
             marks: vec![facts.marks[0]],
             own: Own::Member,
-            tie: Tie::Valid(facts.marks[0]),
+            tie: Tie::Valid {
+                mark: facts.marks[0],
+                looks_used: true,
+            },
         };
         assert_eq!(facts, expected);
         assert!(File::create(self.path("member/snap/db")).is_err());
+        assert!(fs::read(self.path("member/snap/db")).is_err());
+        assert!(fs::metadata(self.path("member/snap/db")).unwrap().len() > 0);
+        assert!(!steps::names(&directories.member.wal).unwrap().is_empty());
+    }
+
+    /// Leaves what release 0.8 left after a start: a dangling link, no directory of the log, and a tie without text.
+    fn running_as_released() -> Site {
+        let site = Site::running(false);
+        for directory in ["member/wal", "member/snap/raftkv-has-no-database-here"] {
+            fs::remove_dir_all(site.path(directory)).unwrap();
+        }
+        let disk = retried(|| lock(&site.path("raftkv"))).unwrap();
+        let (fields, _) = tie::FILE.read::<[u8; 32]>(&disk).unwrap().unwrap();
+        tie::FILE.replace(&disk, &fields, "").unwrap();
+        drop(disk);
+        site
     }
 
     fn assert_keeps_etcd_files(&self) {
@@ -282,6 +301,44 @@ fn a_part_of_a_directory_is_neither_a_wipe_nor_a_node() {
     third.delete_member();
     std::os::unix::fs::symlink("absent-volume", third.path("member")).unwrap();
     third.assert_refuses("a volume has changed");
+}
+
+#[cfg(debug_assertions)]
+#[test]
+fn a_member_that_looked_empty_looks_used_after_a_start_at_any_crash() {
+    sweep(Site::running_as_released, false, |site| {
+        site.assert_tied();
+        assert_eq!(site.identity_in("raftkv"), Some(FIRST));
+    });
+}
+
+#[test]
+fn deleting_a_member_that_looked_empty_is_no_wipe() {
+    let site = Site::running_as_released();
+    site.delete_member();
+    site.assert_refuses("a start script took it for empty");
+    fs::remove_file(site.path("raftkv").join(tie::FILE.name)).unwrap();
+    site.start(false).unwrap();
+    site.assert_tied();
+    assert_eq!(site.identity_in("raftkv"), Some(FIRST));
+}
+
+#[test]
+fn a_database_that_was_copied_behind_the_link_is_refused() {
+    let site = Site::running(false);
+    fs::write(site.path("member/snap/db/backup.db"), "").unwrap();
+    site.assert_refuses("backup.db was put behind the link");
+}
+
+#[test]
+fn a_copy_that_has_followed_the_link_opens() {
+    let site = Site::running(false);
+    let database = site.path("member/snap/db");
+    let target = fs::canonicalize(&database).unwrap();
+    fs::remove_file(&database).unwrap();
+    fs::rename(target, &database).unwrap();
+    assert!(!site.start(false).unwrap());
+    site.assert_tied();
 }
 
 #[test]

@@ -20,6 +20,10 @@ pub(super) const FILE: SmallFile = SmallFile {
     remedy: "delete it; the node then keeps its data",
 };
 
+/// The text of the record once `member` looks to start scripts like that of an etcd with data. Release 0.8 and earlier
+/// ones write no text, and ignore this one.
+const LOOKS_USED: &str = "member looks used";
+
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Fields {
     #[serde(with = "postcard::fixint::le")]
@@ -53,13 +57,16 @@ pub(super) fn read(disk: &RealDisk, own: &Path, is_apart: bool) -> io::Result<Ti
     }
     Ok(match read.map_err(io::Error::other)? {
         None => Tie::None,
-        Some((fields, _)) if !is_apart && fields == Fields::new(fields.mark, own)? => Tie::Valid(fields.mark),
+        Some((fields, text)) if !is_apart && fields == Fields::new(fields.mark, own)? => Tie::Valid {
+            mark: fields.mark,
+            looks_used: text == LOOKS_USED,
+        },
         Some(_) => Tie::Doubtful,
     })
 }
 
 pub(super) fn write(disk: &RealDisk, own: &Path, mark: u64) -> io::Result<()> {
-    FILE.replace(disk, &Fields::new(mark, own)?, "")
+    FILE.replace(disk, &Fields::new(mark, own)?, LOOKS_USED)
         .map_err(io::Error::other)
 }
 
