@@ -60,8 +60,9 @@ impl Node {
     /// If the program does not start. The message has its output.
     pub fn start_program(program: impl AsRef<OsStr>) -> io::Result<Node> {
         let directory = tempfile::Builder::new().prefix("raftkv-").tempdir()?;
-        // The settings of a real node must not make this one join its cluster.
-        let variables = env::vars_os().filter(|(name, _)| !name.as_encoded_bytes().starts_with(b"RAFTKV_"));
+        // The settings of a real node must not make this one join its cluster, or keep it from starting.
+        let is_setting = |name: &[u8]| name.starts_with(b"RAFTKV_") || name.starts_with(b"ETCD_");
+        let variables = env::vars_os().filter(|(name, _)| !is_setting(name.as_encoded_bytes()));
         let supervisor = Command::new("/bin/sh")
             .args(["-c", SUPERVISOR, "sh"])
             .arg(directory.path())

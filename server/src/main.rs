@@ -80,7 +80,9 @@ fn start(invocation: &Invocation) -> Result<(), EtcdError> {
     let config = invocation.config().map_err(ServerError::from)?;
     name_log_lines(&config.name);
     let others = invocation.settings.beyond_flags().map(Into::into);
-    let arguments: Vec<_> = std::env::args_os().skip(1).chain(others).collect();
+    // The flags of etcd can have secrets, which their translation has not.
+    let typed = std::env::args_os().skip(1).filter(|_| invocation.etcd.is_none());
+    let arguments: Vec<_> = typed.chain(others).collect();
     tracing::info!(
         version = env!("CARGO_PKG_VERSION"),
         flags = %arguments.join(OsStr::new(" ")).display(),
@@ -99,7 +101,7 @@ fn exit_status(invocation: &Invocation, outcome: Result<(), ServerError>) -> Exi
         Err(ServerError::CommandLine(error)) => {
             let error = describe(invocation, &error);
             let sources = invocation.settings.beyond_flags();
-            let sources: String = sources.map(|setting| format!("\n  {setting}")).collect();
+            let sources: String = sources.map(|setting| format!("\n{setting}")).collect();
             let message = format_args!("{error}{sources}\nTry: {} --help", invocation.program);
             log_last_words(&invocation.flags.log, message);
             ExitCode::from(USAGE)

@@ -79,8 +79,8 @@ export async function startNode(options: NodeOptions = {}): Promise<TestNode> {
   checkOptions('startNode', options, ['program', 'flags']);
   const { program = serverOfPackage() ?? findServer(), flags = [] } = options;
   const directory = mkdtempSync(join(tmpdir(), 'raftkv-'));
-  // The settings of a real node must not make this one join its cluster.
-  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('RAFTKV_')));
+  // The settings of a real node must not make this one join its cluster, or keep it from starting.
+  const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^(RAFTKV|ETCD)_/.test(name)));
   const command = [directory, program, ...FLAGS, '--data-dir', join(directory, 'data'), ...flags];
   const child = spawn('/bin/sh', ['-c', SUPERVISOR, 'sh', ...command], { env, stdio: ['pipe', 'ignore', 'pipe'] });
   const hasEnded = new Promise(resolve => child.once('exit', resolve).once('error', resolve));

@@ -175,9 +175,11 @@ impl DevNode {
         let (native, http) = (plan.native_port(number), plan.http_port(number));
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
-        // The environment may describe a real node, whose cluster these nodes must not contact.
+        // The environment may describe a real node, whose cluster these nodes must not contact. Variables of etcd could
+        // keep them from starting.
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with(VARIABLE_PREFIX) || name == systemd::SOCKET_VARIABLE {
+            let has_prefix = |prefix| name.to_string_lossy().starts_with(prefix);
+            if has_prefix(VARIABLE_PREFIX) || has_prefix("ETCD_") || name == systemd::SOCKET_VARIABLE {
                 command.env_remove(name);
             }
         }

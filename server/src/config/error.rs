@@ -140,6 +140,11 @@ pub enum ConfigError {
         "--tls-crl lists certificates that an authority has revoked: name the authority with --tls-ca, too"
     )]
     ListWithoutAuthority,
+    #[error(
+        "--tls-ca would check no certificate, because no port uses TLS: write an address of --http without http://, or \
+         remove --tls-ca"
+    )]
+    UnusedAuthority,
     #[error("{flag} {address} is not an address that others can connect to: write HOST:PORT with both")]
     UnreachableAdvertise { flag: &'static str, address: HostPort },
 }

@@ -5,6 +5,7 @@
 //! sources.rs    reads flags and variables
 //! yaml.rs       reads the file of --config-file
 //! translate.rs  applies the rules
+//! checks.rs     the checks of certificates, which are never ignored
 //! numbers.rs    numbers and durations
 //! ports.rs      rules for connections that no flag of raftkv expresses
 //! auth_token.rs the expiry of tokens
@@ -12,6 +13,7 @@
 //! ```
 
 mod auth_token;
+mod checks;
 mod numbers;
 mod ports;
 mod sources;
@@ -29,7 +31,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 use raftkv_protocol::NodeName;
 
-use super::{EtcdMetrics, Settings, Variables};
+use super::{EtcdMetrics, Settings, Variables, hide_passwords};
 pub(crate) use ports::{EtcdPorts, SelfSigned};
 
 /// Name of the program and of the subcommand.
@@ -105,8 +107,9 @@ pub(super) fn read(
     arguments: &[OsString],
     variables: &Variables,
 ) -> Result<(Settings, EtcdSettings), clap::Error> {
-    let invalid =
-        |error: &dyn std::error::Error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n"));
+    let invalid = |error: &dyn std::error::Error| {
+        clap::Error::raw(ErrorKind::InvalidValue, hide_passwords(&format!("{error}\n")))
+    };
     let flags = sources::flags(arguments)?;
     let mut given = sources::merge(flags, variables).map_err(|error| invalid(&error))?;
     given.system_authorities = ports::system_authorities(variables);

@@ -1,6 +1,7 @@
-//! Variables with which etcd protects its ports. They have no effect here, which an operator must learn.
+//! Variables with which etcd protects its ports. They have no effect here, so they prevent the start.
 
 use super::Variables;
+use super::settings::{SettingsError, Source};
 
 const USERS: &str = "enable users with `kvctl auth setup`";
 
@@ -39,17 +40,22 @@ const PROTECTIONS: [(&str, &str); 22] = [
     ("ETCD_CONFIG_FILE", "its TLS settings need the flags of raftkv"),
 ];
 
-/// Returns a warning for each variable that would turn a protection on. Values can be secret and are omitted.
-pub(super) fn warnings(variables: &Variables) -> impl Iterator<Item = String> {
-    variables.iter().filter_map(|(name, value)| {
-        let (name, value) = (name.to_str()?, value.to_string_lossy().to_lowercase());
+/// Refuses a variable that would turn a protection on. Its value can be secret, and is omitted.
+pub(super) fn refuse_protections(variables: &Variables) -> Result<(), SettingsError> {
+    for (name, value) in variables {
+        let (name, value) = (name.to_string_lossy(), value.to_string_lossy().to_lowercase());
         let advice = match PROTECTIONS.iter().find(|(known, _)| *known == name) {
-            Some((_, advice)) if !matches!(&*value, "" | "false" | "0") => advice,
+            Some((_, advice)) if !matches!(&*value, "" | "false" | "f" | "0") => advice,
             None if name.starts_with("ETCD_LISTEN_") && value.contains("https://") => "TLS needs --tls-cert",
-            Some(_) | None => return None,
+            Some(_) | None => continue,
         };
-        Some(format!(
-            "the variable {name} of etcd does not protect this node: {advice}; the subcommand `etcd` reads such variables"
-        ))
-    })
+        return Err(SettingsError::Invalid {
+            at: Source::Variable(name.into_owned()),
+            problem: format!(
+                "this setting of etcd does not protect this node, so remove it: {advice}. Only the subcommand `etcd` \
+                 reads the variables of etcd"
+            ),
+        });
+    }
+    Ok(())
 }

@@ -1,18 +1,21 @@
 //! The configuration file: TOML without tables, with the names of the flags as keys.
 
 use std::any::TypeId;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
 use clap::error::ContextKind;
 use clap::{Arg, ArgAction, ValueHint};
-use toml::de::{DeTable, DeValue};
+use toml::de::{DeArray, DeTable, DeValue};
 
 use super::settings::{self, Setting, SettingsError, Source, name_of};
 
 const MAX_BYTES: u64 = 1 << 20;
+
+/// The flags that take their list as one value with commas. The others that take a list can be repeated.
+const ADDRESS_LISTS: [&str; 5] = ["http", "probes", "listen", "join", "advertise-http"];
 
 /// Reads the settings of a file. Relative paths in it start at the directory of the file.
 pub(super) fn read(path: &Path, definitions: &[Arg]) -> Result<Vec<Setting>, SettingsError> {
@@ -83,9 +86,13 @@ fn values(definition: &Arg, value: &DeValue<'_>, directory: &Path) -> Result<Vec
             other.type_str()
         )),
     };
+    let each = |items: &DeArray<'_>| -> Result<Vec<_>, _> {
+        items.iter().map(|item| single(item.get_ref())).collect()
+    };
     match (value, definition.get_action()) {
-        (DeValue::Array(items), ArgAction::Append) => {
-            items.iter().map(|item| single(item.get_ref())).collect()
+        (DeValue::Array(items), ArgAction::Append) => each(items),
+        (DeValue::Array(items), _) if ADDRESS_LISTS.contains(&name) => {
+            Ok(vec![each(items)?.join(OsStr::new(","))])
         }
         _ => Ok(vec![single(value)?]),
     }

@@ -12,7 +12,7 @@ use super::flags::{Flags, all_flags, double_dashes};
 use super::settings::{self, Settings, Variables};
 use super::{
     Config, ConfigError, EtcdSettings, HistoryFlags, LimitFlags, LogLevel, NodeTrustFlags, Proxies,
-    RepairFlags, etcd, help, small_volume,
+    RepairFlags, etcd, help, hide_passwords, small_volume,
 };
 use crate::recovery::Succession;
 
@@ -156,8 +156,9 @@ impl Invocation {
         let describes = typed.subcommand_name().is_some_and(Describe::has_subcommand);
         let describe = describes.then(|| Describe::from_arg_matches(&typed));
         let read = |typed, fallback| -> Result<_, clap::Error> {
-            let settings = Settings::read(typed, variables, fallback)
-                .map_err(|error| clap::Error::raw(ErrorKind::InvalidValue, format!("{error}\n")))?;
+            let settings = Settings::read(typed, variables, fallback).map_err(|error| {
+                clap::Error::raw(ErrorKind::InvalidValue, hide_passwords(&format!("{error}\n")))
+            })?;
             Ok((settings.flags()?, settings))
         };
         let (mut flags, settings) = match typed.subcommand() {

@@ -8,6 +8,7 @@ use clap::builder::{BoolishValueParser, NonEmptyStringValueParser};
 use clap::{ArgAction, Args, ValueEnum};
 use raftkv_tls::Checks;
 
+use super::endpoints::Endpoints;
 use super::{ConfigError, EtcdPorts, NetworkSettings};
 
 /// Certificates that identify nodes. The default is those of members and joining nodes.
@@ -134,6 +135,13 @@ impl NodeTrustFlags {
             .tls
             .as_ref()
             .is_some_and(|tls| tls.files.authorities.is_some());
+        let Endpoints { http, probes, .. } = &network.endpoints;
+        let is_http_plain = !http.is_empty()
+            && http.iter().all(|endpoint| endpoint.has_tls == Some(false))
+            && probes.iter().all(|endpoint| endpoint.has_tls != Some(true));
+        if of_clients && is_http_plain && !has_peer_tls {
+            return Err(ConfigError::UnusedAuthority);
+        }
         let has_authority = has_peer_tls && (of_clients || (has_own && self.tls_peer_ca.is_some()));
         let needs_none = self
             .etcd

@@ -2,6 +2,8 @@
 //!
 //! Names and parsers come from [`all_flags`], so a new flag is also a variable and a key of the file.
 
+mod unknown_variables;
+
 use std::collections::BTreeMap;
 use std::error::Error as _;
 use std::ffi::{OsStr, OsString};
@@ -115,7 +117,7 @@ impl Setting {
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     pub(crate) all: Vec<Setting>,
-    /// Variables that begin with `RAFTKV_` and have no known meaning: probably typing errors.
+    /// Variables that begin with `RAFTKV_` and resemble no setting.
     pub unknown_variables: Vec<String>,
     /// Descriptions of other variables that have no effect.
     pub warnings: Vec<String>,
@@ -128,6 +130,7 @@ impl Settings {
         variables: &Variables,
         fallback: Option<&Path>,
     ) -> Result<Settings, SettingsError> {
+        etcd_variables::refuse_protections(variables)?;
         let definitions = definitions();
         let flags: Vec<_> = definitions
             .iter()
@@ -162,8 +165,8 @@ impl Settings {
         let all = definitions.iter().map(|definition| select(definition, &sources));
         Ok(Settings {
             all: all.collect::<Result<_, _>>()?,
-            unknown_variables: unknown_variables(&definitions, variables),
-            warnings: warnings.chain(etcd_variables::warnings(variables)).collect(),
+            unknown_variables: unknown_variables::find(&known_variables(&definitions), variables)?,
+            warnings: warnings.collect(),
         })
     }
 
@@ -185,6 +188,10 @@ impl Settings {
         let set = definitions.iter().filter_map(|flag| of_variable(flag, variables));
         let set = set.filter(|setting| !setting.text().is_empty() || needs_value(&setting.name, false));
         let (unused, set): (Vec<_>, Vec<_>) = set.partition(is_of_etcd);
+        // The file has no effect here, but the image names one.
+        let path = variables.get(OsStr::new(&variable(FILE_FLAG)));
+        let file = path.and_then(|path| file::read(Path::new(path), &definitions).ok());
+        refuse_protections(unused.iter().chain(file.iter().flatten()))?;
         let warnings = unused
             .iter()
             .map(|setting| format!("the {} is ignored: use the flags of etcd", setting.source));
@@ -192,7 +199,7 @@ impl Settings {
         let all = definitions.iter().map(|definition| select(definition, &sources));
         Ok(Settings {
             all: all.collect::<Result<_, _>>()?,
-            unknown_variables: unknown_variables(&definitions, variables),
+            unknown_variables: unknown_variables::find(&known_variables(&definitions), variables)?,
             warnings: warnings.collect(),
         })
     }
@@ -289,25 +296,23 @@ fn select(definition: &Arg, sources: &[Vec<Setting>]) -> Result<Setting, Setting
     }
 }
 
-fn unknown_variables(definitions: &[Arg], variables: &Variables) -> Vec<String> {
-    let known: Vec<_> = definitions
-        .iter()
-        .map(name_of)
-        .chain([FILE_FLAG])
-        .map(variable)
-        .collect();
-    let names = variables.keys().map(|name| name.to_string_lossy().into_owned());
-    names
-        .filter(|name| name.starts_with(VARIABLE_PREFIX) && !known.contains(name) && !is_foreign(name))
-        .collect()
+fn known_variables(definitions: &[Arg]) -> Vec<String> {
+    let names = definitions.iter().map(name_of).chain([FILE_FLAG]);
+    names.map(variable).collect()
 }
 
-/// Does another program set this variable? Kubernetes sets `NAME_PORT...` and `NAME_SERVICE_...` for each
-/// service, and `kvctl lock` sets `RAFTKV_LOCK_...`.
-fn is_foreign(variable: &str) -> bool {
-    variable
-        .split('_')
-        .any(|word| matches!(word, "PORT" | "SERVICE" | "LOCK"))
+/// Refuses the settings that would protect a node with its own flags, among those that `server etcd` ignores.
+fn refuse_protections<'a>(mut ignored: impl Iterator<Item = &'a Setting>) -> Result<(), SettingsError> {
+    match ignored.find(|setting| setting.name == "access" || setting.name.starts_with("tls-")) {
+        None => Ok(()),
+        Some(setting) => Err(SettingsError::Invalid {
+            at: setting.source.clone(),
+            problem: format!(
+                "{} does not protect a node of the subcommand `etcd`: remove it, and use the settings of etcd",
+                setting.name
+            ),
+        }),
+    }
 }
 
 #[cfg(test)]

@@ -221,6 +221,15 @@ impl Route {
     ) -> BoxFuture<'static, Response> {
         let from = (credentials, client);
         let response = match self.0 {
+            Target::Method(Encoding::Json, _)
+            | Target::Refused(Encoding::Json, _)
+            | Target::Socket(_)
+            | Target::Options
+                if !service.settings.has_gateway =>
+            {
+                let status = errors::own(Code::NotFound, "the JSON gateway is off (--enable-grpc-gateway)");
+                return refuse(service, request, Encoding::Json.refusal(&status));
+            }
             Target::Page(page) => return Box::pin(page.answer(service.clone(), request.uri().clone())),
             Target::Method(Encoding::Grpc, method) if gzip::is_used(request.headers()) => {
                 let client = client.clone();

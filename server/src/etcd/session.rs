@@ -58,6 +58,7 @@ pub(crate) struct Settings {
     pub(crate) request_timeout: Duration,
     pub(crate) body_timeout: Duration,
     pub(crate) has_tls: bool,
+    pub(crate) has_gateway: bool,
     /// Permits for streams of the gateway, each of which occupies a connection.
     pub(crate) endless_answers: Permits,
     /// The step of the stop in which the node still serves.

@@ -53,6 +53,7 @@ impl Services {
             request_timeout: api.etcd_timeout,
             body_timeout: api.body_timeout,
             has_tls: api.tls.clients.is_some(),
+            has_gateway: !api.tls.etcd.has_no_gateway,
             endless_answers: api.watches.clone(),
             stop: stop.clone(),
             memory: memory.clone(),

@@ -26,6 +26,19 @@ pub(crate) fn excerpt(bytes: impl AsRef<[u8]>) -> String {
     text
 }
 
+/// Escapes the control characters of a message, and indents its further lines, so that none passes for a log line.
+pub(super) fn indented(message: &str) -> String {
+    let escaped = |line| {
+        let mut out = Escaping {
+            out: String::new(),
+            is_json: false,
+        };
+        out.write_str(line).expect("a string grows");
+        out.out
+    };
+    Vec::from_iter(message.lines().map(escaped)).join("\n  ")
+}
+
 /// Escapes the control characters in the fields of a text line, or in a whole JSON line.
 pub(super) struct Escaped<F>(pub(super) F);
 
@@ -104,6 +117,11 @@ mod tests {
         }
         let line: serde_json::Value = serde_json::from_str(&logged(true)).unwrap();
         assert_eq!(line["fields"]["plain"], HOSTILE);
+    }
+
+    #[test]
+    fn a_message_of_several_lines_forges_none() {
+        assert_eq!(indented("a\nINFO forged\x1b[2J"), "a\n  INFO forged\\u{1b}[2J");
     }
 
     #[test]

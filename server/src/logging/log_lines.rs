@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::config::hide_passwords;
+
 /// Maximum size of the buffer in bytes: some two thousand lines.
 const MOST_BYTES: usize = 256 << 10;
 
@@ -111,8 +113,9 @@ impl LogLines {
         std::mem::take(&mut state.unreported)
     }
 
-    /// Adds whole lines to the buffer, or drops them.
+    /// Adds whole lines to the buffer, or drops them. Any line can quote a URL, so passwords are removed here.
     pub(super) fn put(&self, lines: &[u8]) {
+        let lines = hide_passwords(&String::from_utf8_lossy(lines)).into_bytes();
         let state = &mut *self.state();
         if state.waiting.len() + lines.len() > self.0.most_bytes {
             state.dropped += 1;
@@ -124,7 +127,7 @@ impl LogLines {
                 state.waiting.extend_from_slice(label.as_bytes());
                 state.waiting.extend_from_slice(fields);
             }
-            _ => state.waiting.extend_from_slice(lines),
+            _ => state.waiting.extend_from_slice(&lines),
         }
         self.0.changed.notify_all();
     }

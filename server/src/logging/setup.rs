@@ -7,7 +7,7 @@ use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::fmt::writer::BoxMakeWriter;
 
 use super::console::complain;
-use super::escape::Escaped;
+use super::escape::{Escaped, indented};
 use super::log_lines;
 use crate::config::{LogFlags, LogFormat, LogLevel};
 
@@ -58,7 +58,7 @@ pub fn name_log_lines(node: &raftkv_protocol::NodeName) {
 /// Reports the reason for the end of the process, in the format of the log lines.
 pub fn log_last_words(flags: &LogFlags, reason: fmt::Arguments<'_>) {
     match flags.log_format {
-        LogFormat::Text => complain(format_args!("server: {reason}")),
+        LogFormat::Text => complain(format_args!("server: {}", indented(&reason.to_string()))),
         LogFormat::Json => tracing::error!("{reason}"),
     }
 }

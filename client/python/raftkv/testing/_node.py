@@ -50,8 +50,8 @@ class Node:
             raise FileNotFoundError(f"the server {program} does not exist, or is no program")
         directory = Path(tempfile.mkdtemp(prefix="raftkv-"))
         command = [server, *FLAGS, *flags, f"--data-dir={directory / 'data'}"]
-        # The settings of a real node must not make this one join its cluster.
-        variables = {name: value for name, value in os.environ.items() if not name.startswith("RAFTKV_")}
+        # The settings of a real node must not make this one join its cluster, or keep it from starting.
+        variables = {name: value for name, value in os.environ.items() if not name.startswith(("RAFTKV_", "ETCD_"))}
         try:
             (directory / "log").touch()
             # In a session of its own, the supervisor survives a signal to all processes of the test.

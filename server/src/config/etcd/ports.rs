@@ -21,6 +21,10 @@ const SYSTEM_AUTHORITIES: [&str; 6] = [
 /// Who can connect to the ports, and how.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct EtcdPorts {
+    /// The node stands in for etcd, so scripts expect etcd's pages at its peer port, and etcd's words in its log.
+    pub(crate) is_of_etcd: bool,
+    /// `--enable-grpc-gateway` is off.
+    pub(crate) has_no_gateway: bool,
     pub(crate) clients: EtcdRules,
     pub(crate) peers: EtcdRules,
     /// Certificates to create unless they exist.

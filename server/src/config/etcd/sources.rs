@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 
 use super::table::{self, Flag, Rule};
-use super::{InvalidEtcdSetting, NAME, grammar, yaml};
+use super::{InvalidEtcdSetting, NAME, checks, grammar, yaml};
 use crate::config::{Variables, help};
 
 const PREFIX: &str = "ETCD_";
@@ -55,7 +55,7 @@ pub(super) struct Given {
     pub(super) values: BTreeMap<&'static str, Value>,
     pub(super) warnings: Vec<String>,
     /// The allowed common names of clients, for which only the file has a key.
-    pub(super) client_names: Vec<String>,
+    pub(super) client_names: Option<Value>,
     /// The file with the authorities of the system.
     pub(super) system_authorities: Option<PathBuf>,
 }
@@ -130,16 +130,22 @@ pub(super) fn merge(mut given: Given, variables: &Variables) -> Result<Given, In
         .map(|value| OsString::from(value.text));
     if let Some(path) = of_flag.as_ref().or(of_variable.map(|(_, path)| *path)) {
         let mut file = yaml::read(Path::new(path))?;
-        let variables = set.iter().map(|(name, _)| *name);
-        let variables = variables.filter(|name| flag_of(name).is_some_and(|flag| flag.name != FILE_FLAG));
-        let unused: Vec<_> = given
-            .values
-            .values()
-            .map(|value| &*value.origin)
-            .chain(variables)
-            .collect();
+        let variables = set.iter().filter_map(|(name, text)| {
+            let flag = flag_of(name).filter(|flag| flag.name != FILE_FLAG)?;
+            Value::new(flag, &text.to_string_lossy(), (*name).to_owned()).ok()
+        });
+        let unused: Vec<_> = given.values.into_values().chain(variables).collect();
+        let is_in_file = |value: &Value| {
+            file.values
+                .get(value.flag.name)
+                .is_some_and(|own| own.text != "false")
+        };
+        checks::refuse(
+            unused.iter().filter(|value| !is_in_file(value)),
+            "the file of --config-file replaces all flags and variables: move the setting into that file",
+        )?;
         if !unused.is_empty() {
-            let unused = unused.join(", ");
+            let unused = Vec::from_iter(unused.into_iter().map(|value| value.origin)).join(", ");
             file.warnings
                 .push(format!("as in etcd, the file of --config-file replaces {unused}"));
         }

@@ -123,7 +123,11 @@ fn each_flag_changes_a_setting_or_is_reported_or_refused() {
     for others in ["", tls] {
         let without = outcome(others);
         for flag in table::flags() {
-            let value = if flag.is_switch { "true" } else { "9000" };
+            let value = match flag.name {
+                "enable-grpc-gateway" => "false",
+                _ if flag.is_switch => "true",
+                _ => "9000",
+            };
             assert_ne!(
                 outcome(&format!("{others} --{}={value}", flag.name)),
                 without,
@@ -209,6 +213,15 @@ fn variables_follow_the_rules_of_etcd() {
 }
 
 #[test]
+fn the_file_of_raftkv_is_ignored_unless_it_asks_for_protection() {
+    read("RAFTKV_CONFIG=../packaging/raftkv.toml").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "id = 'a'\naccess = 'b'").unwrap();
+    let error = read(&format!("RAFTKV_CONFIG={}", file.path().display())).unwrap_err();
+    assert!(error.contains(":2: access does not protect"), "{error}");
+}
+
+#[test]
 fn a_variable_turns_repairs_off() {
     assert!(read("").unwrap().repair.is_on());
     assert!(!read("RAFTKV_REPAIR=off").unwrap().repair.is_on());
@@ -281,12 +294,75 @@ fn errors_name_the_setting_and_the_fix() {
             "--listen-peer-urls https://h:1 --peer-cert-file c --peer-key-file k --peer-client-cert-file c",
             "set both",
         ),
+        ("RAFTKV_TLS_CA=a", "RAFTKV_TLS_CA: tls-ca does not protect"),
+        ("RAFTKV_ACESS=a", "to RAFTKV_ACCESS"),
+        ("--listen-client-urls ftp://u:secret@h:1", "ftp://u:***@h:1"),
         ("--initial-cluster-state old", "new or existing"),
         ("--config-file /no/such/file", "/no/such/file (--config-file)"),
     ] {
         let error = read(line).expect_err(line);
         assert!(error.contains(problem), "{line}: {error}");
     }
+}
+
+#[test]
+fn a_check_of_certificates_that_applies_to_no_port_is_refused() {
+    let clients = "--listen-client-urls https://h:1 --cert-file c --key-file k";
+    let peers = "--listen-peer-urls https://h:2 --peer-cert-file c --peer-key-file k";
+    for (others, check, cure) in [
+        ("", "--client-cert-auth", "scheme https"),
+        (peers, "--trusted-ca-file a", "scheme https"),
+        (clients, "--peer-client-cert-auth", "scheme https"),
+        (
+            "--listen-client-urls https://h:1 --auto-tls",
+            "--trusted-ca-file a",
+            "--cert-file",
+        ),
+        (
+            "--listen-peer-urls https://h:2 --peer-auto-tls",
+            "--peer-trusted-ca-file a",
+            "--peer-cert-file",
+        ),
+        (clients, "--client-crl-file r", "set --trusted-ca-file"),
+        (
+            clients,
+            "--client-cert-allowed-hostname h",
+            "set --trusted-ca-file",
+        ),
+        (peers, "--peer-crl-file r", "set --peer-trusted-ca-file"),
+        (peers, "--peer-cert-allowed-cn n", "set --peer-trusted-ca-file"),
+    ] {
+        read(others).expect(others);
+        let error = read(&format!("{others} {check}")).expect_err(check);
+        let named = format!("{} would check no certificate", check.split(' ').next().unwrap());
+        assert!(error.contains(&named) && error.contains(cure), "{error}");
+    }
+    read("--client-cert-auth=false --peer-client-cert-auth=false --trusted-ca-file=").unwrap();
+
+    let tls = "listen-client-urls: https://h:1\nclient-transport-security:\n  cert-file: c\n  key-file: k\n";
+    for (more, beside, cure) in [
+        ("  allowed-cn: [a]", "", "set --trusted-ca-file"),
+        (
+            "trusted-ca-file: missing",
+            "",
+            "move it into client-transport-security",
+        ),
+        (
+            "client-cert-auth: true",
+            "",
+            "move it into client-transport-security",
+        ),
+        ("", "--trusted-ca-file a", "move the setting into that file"),
+        (
+            "  client-cert-auth: false",
+            "ETCD_CLIENT_CERT_AUTH=1",
+            "move the setting into that file",
+        ),
+    ] {
+        let error = with_file(&format!("{tls}{more}"), beside).expect_err(cure);
+        assert!(error.contains(cure), "{error}");
+    }
+    with_file(&format!("{tls}  trusted-ca-file: a"), "--trusted-ca-file a").unwrap();
 }
 
 #[test]

@@ -91,7 +91,11 @@ pub(super) fn translate(given: Given) -> Result<Translation> {
             .map(|value| value.text)
             .filter(|list| list != DEFAULT_CLUSTER),
         has_peer_tls: false,
-        ports: EtcdPorts::default(),
+        ports: EtcdPorts {
+            is_of_etcd: true,
+            has_no_gateway: translator.take_or("enable-grpc-gateway", "true").text == "false",
+            ..EtcdPorts::default()
+        },
         metrics: translator.metrics(),
         password_cost: translator.password_cost()?,
         first_start,

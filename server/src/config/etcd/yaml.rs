@@ -4,9 +4,9 @@ mod tree;
 
 use std::path::Path;
 
-use super::InvalidEtcdSetting;
 use super::sources::{Given, Value};
 use super::table::{self, Rule};
+use super::{InvalidEtcdSetting, checks};
 use crate::config::file::read_text;
 use tree::{Place, Tree};
 
@@ -36,18 +36,20 @@ const SECURITY_KEYS: [&str; 7] = [
 
 /// Flags that protect a port. etcd ignores their keys outside of the right section, but raftkv applies them if it
 /// can: the operator has meant them. Each switch follows the file that it needs.
-const PROTECTIONS: [(&str, Option<&str>); 11] = [
+const PROTECTIONS: [(&str, Option<&str>); 13] = [
     ("cert-file", None),
     ("key-file", None),
     ("trusted-ca-file", None),
     ("client-crl-file", None),
     ("client-cert-auth", Some("trusted-ca-file")),
+    ("client-cert-allowed-hostname", Some("trusted-ca-file")),
     ("peer-cert-file", None),
     ("peer-key-file", None),
     ("peer-trusted-ca-file", None),
     ("peer-crl-file", None),
     ("peer-client-cert-auth", Some("peer-trusted-ca-file")),
     ("peer-cert-allowed-cn", Some("peer-cert-file")),
+    ("peer-cert-allowed-hostname", Some("peer-cert-file")),
 ];
 
 pub(super) fn read(path: &Path) -> Result<Given, InvalidEtcdSetting> {
@@ -82,15 +84,20 @@ fn parse(text: &str) -> Result<Given, String> {
         for (inner, value) in entries {
             let origin = format!("{key}.{inner}");
             if (&*key, &*inner) == (CLIENTS, "allowed-cn") {
-                let names = file.text(&origin, value)?;
-                file.given.client_names = names.split_terminator(',').map(str::to_owned).collect();
+                // It has no flag, and is a check like the one of hosts.
+                let names = Value {
+                    flag: table::find("client-cert-allowed-hostname").expect("the table has the flag"),
+                    text: file.text(&origin, value)?,
+                    origin: format!("the key {origin} of --config-file"),
+                };
+                file.given.client_names = Some(names).filter(|names| !names.text.is_empty());
             } else {
                 let (name, is_read) = flag_in(&key, &inner);
                 file.add(&name, is_read, &origin, value)?;
             }
         }
     }
-    Ok(file.finish())
+    file.finish().map_err(|error| error.0)
 }
 
 /// Returns whether etcd reads the key of this flag outside of the sections.
@@ -174,13 +181,18 @@ impl File<'_> {
         self.given.warnings.push(warning);
     }
 
-    /// Applies the misplaced values, unless they contradict others or would prevent the start.
-    fn finish(mut self) -> Given {
+    /// Applies the misplaced values, unless the right place has the setting too. One that lacks its file is ignored, or
+    /// refused if it is a check.
+    fn finish(mut self) -> Result<Given, InvalidEtcdSetting> {
         let misplaced = std::mem::take(&mut self.misplaced);
         for (name, needed) in PROTECTIONS {
             for value in misplaced.iter().filter(|value| value.flag.name == name) {
                 let has = |flag| self.given.values.contains_key(flag);
-                if has(name) || !needed.map_or_else(|| Path::new(&value.text).exists(), has) {
+                if has(name) {
+                    self.ignore(&value.origin);
+                } else if !needed.map_or_else(|| Path::new(&value.text).exists(), has) {
+                    let cause = format!("etcd ignores it in that place: move it into {CLIENTS} or {PEERS}");
+                    checks::refuse([value], &cause)?;
                     self.ignore(&value.origin);
                 } else {
                     let warning = format!("{} applies, although etcd ignores it in that place", value.origin);
@@ -189,6 +201,6 @@ impl File<'_> {
                 }
             }
         }
-        self.given
+        Ok(self.given)
     }
 }

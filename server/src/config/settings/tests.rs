@@ -44,7 +44,7 @@ fn every_flag_is_a_variable_and_a_key() {
     for definition in definitions() {
         let name = name_of(&definition);
         assert!(
-            !is_foreign(&variable(name)),
+            !unknown_variables::is_foreign(&variable(name)),
             "Kubernetes may set the variable of --{name}"
         );
         let choices = definition.get_possible_values();
@@ -78,12 +78,61 @@ fn peers_and_join_override_each_other() {
 }
 
 #[test]
-fn variables_of_kubernetes_are_ignored_and_typing_errors_are_reported() {
+fn variables_of_other_programs_stop_no_node() {
     let variables = "RAFTKV_PORT=tcp://10.0.0.1:7001 RAFTKV_HTTP_PORT_8080_TCP_ADDR=10.0.0.1 \
-                     RAFTKV_HTTP_SERVICE_HOST=10.0.0.1 RAFTKV_PEER=n2 HOME=/";
+                     RAFTKV_HTTP_SERVICE_HOST=10.0.0.1 RAFTKV_LOCK_KEY=k RAFTKV_LOCK_TOKEN=1 HOME=/";
     let settings = read("", variables, "").unwrap().settings;
     assert_eq!(settings.explicit().count(), 0);
-    assert_eq!(settings.unknown_variables, ["RAFTKV_PEER"]);
+    assert!(settings.unknown_variables.is_empty());
+    for name in
+        "ADDRESS ADDRESSES BIN_DIR HOST IP NAME TEST_PANICS VERSION WATCH_EVENT WATCH_KEY WATCH_REVISION"
+            .split(' ')
+    {
+        let settings = read("", &format!("RAFTKV_{name}=1"), "").unwrap().settings;
+        assert_eq!(settings.unknown_variables, [format!("RAFTKV_{name}")]);
+    }
+}
+
+#[test]
+fn a_near_miss_of_a_variable_is_refused() {
+    for (typed, meant) in [
+        ("ACESS", "ACCESS"),
+        ("access", "ACCESS"),
+        ("ACCESS_FILE", "ACCESS"),
+        ("DATADIR", "DATA_DIR"),
+        ("PEER", "PEERS"),
+        ("TLS_CRET", "TLS_CERT"),
+        ("TLS_CA_FILE", "TLS_CA"),
+        ("TSL_CLIENT_CERTIFICATE", "TLS_CLIENT_CERTIFICATES"),
+    ] {
+        let error = read("", &format!("RAFTKV_{typed}=x"), "").unwrap_err();
+        assert!(
+            error.to_string().contains(&format!("to RAFTKV_{meant},")),
+            "{error}"
+        );
+        assert_eq!(error.exit_code(), 2);
+    }
+}
+
+#[test]
+fn each_list_can_be_an_array() {
+    for name in [
+        "http",
+        "probes",
+        "listen",
+        "join",
+        "advertise-http",
+        "peers",
+        "tls-node-names",
+    ] {
+        let settings = read("", "", &format!("{name} = ['a:1', 'b:2']"))
+            .unwrap()
+            .settings;
+        assert_eq!(
+            Vec::from_iter(settings.explicit().map(Setting::text)),
+            ["a:1,b:2"]
+        );
+    }
 }
 
 #[test]
@@ -105,6 +154,7 @@ fn errors_name_their_source() {
             "node.toml:1: unknown setting \"data_dir\": did you mean data-dir?",
         ),
         ("", "data-dir = ''", "data-dir is empty"),
+        ("", "http = []", "http is empty"),
         ("", "peers = []", "peers is empty"),
         ("", "id = ['a']", "id has the type array"),
         ("", "[tls]\ncert = 'x'", "tls is a table"),

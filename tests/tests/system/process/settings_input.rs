@@ -132,18 +132,44 @@ fn advice_has_the_installed_name() {
 }
 
 #[test]
-fn security_variables_of_etcd_cause_warnings_without_their_values() {
-    let variables = "ETCD_CERT_FILE=a ETCD_CLIENT_CERT_AUTH=true ETCD_ROOT_PASSWORD=hidden ETCD_AUTO_TLS=false \
-                     ETCD_KEY_FILE= ETCD_NAME=a ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:1";
-    for command in [NODE, "config --check --id n1"] {
-        let text = assert_runs(
-            &installation(),
-            &format!("{variables} ./raftkv {command}"),
-            0,
+fn a_variable_that_would_leave_the_node_open_prevents_the_start() {
+    let directory = installation();
+    for (variables, code, expected) in [
+        ("ETCD_CLIENT_CERT_AUTH=true", 2, "only with --tls-ca"),
+        ("ETCD_ROOT_PASSWORD=hidden", 2, "kvctl auth setup"),
+        (
+            "ETCD_LISTEN_CLIENT_URLS=https://127.0.0.1:1",
+            2,
             "needs --tls-cert",
+        ),
+        ("RAFTKV_ACESS=hidden", 2, "to RAFTKV_ACCESS"),
+        (
+            "ETCD_AUTO_TLS=false ETCD_KEY_FILE= ETCD_NAME=a RAFTKV_OWN=1",
+            0,
+            "RAFTKV_OWN",
+        ),
+    ] {
+        for command in [NODE, "config --check --id n1"] {
+            let text = assert_runs(
+                &directory,
+                &format!("{variables} ./raftkv {command}"),
+                code,
+                expected,
+            );
+            assert!(!text.contains("hidden"), "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_node_needs_no_working_directory() {
+    let directory = installation();
+    write(directory.path(), "backup", backup());
+    for command in ["restore $home/backup --id n1", NODE] {
+        let line = format!(
+            "home=$PWD; mkdir gone; cd gone; rmdir ../gone; $home/raftkv {command} --data-dir $home/data"
         );
-        assert_eq!(text.matches("does not protect").count(), 4, "{text}");
-        assert!(!text.contains("hidden"));
+        assert_runs(&directory, &line, 0, "");
     }
 }
 
@@ -196,6 +222,12 @@ fn mistakes_in_files_are_named() {
         ),
         ("config", b"cache-mib = '1GiB'", 2, "without a unit"),
         ("config", b"tls-node-names = ['a', 'b']", 2, "--tls-ca"),
+        (
+            "config",
+            b"http = ['http://:1']\ntls-cert = 'c'\ntls-key = 'k'\ntls-ca = 'a'\ntls-peers = 'off'",
+            2,
+            "--tls-ca would check no certificate",
+        ),
         ("config", b"\xff\xfei\0d\0", 2, "UTF-16"),
         ("config", b"# m\xfcde", 2, "not UTF-8"),
         ("config", b"# a\rcache-mib = 1\r", 2, "CR alone"),

@@ -8,13 +8,10 @@ use super::{Result, Translator, number, setting};
 use crate::config::endpoints::Endpoint;
 use crate::config::etcd::ports::SelfSigned;
 use crate::config::etcd::sources::Value;
-use crate::config::etcd::{EtcdSettings, InvalidEtcdSetting, urls};
+use crate::config::etcd::{EtcdSettings, InvalidEtcdSetting, checks, urls};
 
-/// The flags that select the other side of a connection by its certificate.
-const CHECKS_OF_CLIENTS: &str =
-    "trusted-ca-file client-cert-auth client-crl-file client-cert-allowed-hostname";
-const CHECKS_OF_PEERS: &str = "peer-trusted-ca-file peer-client-cert-auth peer-crl-file peer-cert-allowed-cn \
-                               peer-cert-allowed-hostname peer-client-cert-file peer-client-key-file";
+/// The certificate with which a node connects to others.
+const DIALLING: &str = "peer-client-cert-file peer-client-key-file";
 
 const MOST_YEARS: u64 = 200;
 
@@ -24,18 +21,18 @@ const CIPHERS: [&str; 2] = ["_GCM_", "_CHACHA20_"];
 impl Translator {
     /// `served`: the URLs of clients; `None`: no address has TLS.
     pub(super) fn client_tls(&mut self, served: Option<&[Endpoint]>, rest: &mut EtcdSettings) -> Result<()> {
-        let names = std::mem::take(&mut self.given.client_names);
         let Some(served) = served else {
             let flags = "cert-file key-file auto-tls cipher-suites tls-min-version tls-max-version";
-            self.without_tls(&format!("{flags} {CHECKS_OF_CLIENTS}"), "client");
-            return Ok(());
+            self.without_tls(flags, "client");
+            return self
+                .refuse_client_checks("no URL of --listen-client-urls has the scheme https: change it");
         };
         if let Some(switch) = self.take_auto_tls("auto-tls", "cert-file") {
             self.self_signed(&switch, ("client", "tls"), served, rest)?;
-            self.unused(
-                CHECKS_OF_CLIENTS,
-                &format!("as in etcd, {} overrides these", switch.origin),
-            );
+            self.refuse_client_checks(&format!(
+                "{} turns all checks off: replace it by --cert-file and --key-file",
+                switch.origin
+            ))?;
         } else if !self.copy("cert-file", "tls-cert") || !self.copy("key-file", "tls-key") {
             return Err(InvalidEtcdSetting(
                 "a client URL with TLS needs --cert-file and --key-file, or --auto-tls".to_owned(),
@@ -45,12 +42,11 @@ impl Translator {
         if self.authority("trusted-ca-file", "tls-ca", requirement.as_ref())? {
             self.copy("client-crl-file", "tls-crl");
             rest.ports.clients.clients.hosts = self.take_list("client-cert-allowed-hostname");
-            rest.ports.clients.clients.names = names;
+            let names = self.given.client_names.take().map(|names| names.text);
+            let names = names.iter().flat_map(|names| names.split_terminator(','));
+            rest.ports.clients.clients.names = names.map(str::to_owned).collect();
         }
-        self.unused(
-            CHECKS_OF_CLIENTS,
-            "without --trusted-ca-file, clients need no certificate despite these",
-        );
+        self.refuse_client_checks("clients need none without an authority: set --trusted-ca-file")?;
         if requirement.is_none() {
             self.settings
                 .push(setting("tls-certificate-users", &"off", "no --client-cert-auth"));
@@ -96,16 +92,24 @@ impl Translator {
     ) -> Result<()> {
         let Some(served) = served else {
             self.without_tls(
-                &format!("peer-cert-file peer-key-file peer-auto-tls {CHECKS_OF_PEERS}"),
+                &format!("peer-cert-file peer-key-file peer-auto-tls {DIALLING}"),
                 "peer",
             );
             self.set("tls-peers", "off", listen);
-            return Ok(());
+            return self.refuse_checks(
+                &checks::OF_PEERS,
+                "the peer URL does not have the scheme https: change it",
+            );
         };
         if let Some(switch) = self.take_auto_tls("peer-auto-tls", "peer-cert-file") {
             rest.ports.peers.checks = Checks::None;
+            let cause = format!(
+                "{} turns all checks off: replace it by --peer-cert-file and --peer-key-file",
+                switch.origin
+            );
+            self.refuse_checks(&checks::OF_PEERS, &cause)?;
             self.unused(
-                CHECKS_OF_PEERS,
+                DIALLING,
                 &format!("as in etcd, {} overrides these", switch.origin),
             );
             return self.self_signed(&switch, ("peer", "tls-peer"), served, rest);
@@ -120,12 +124,12 @@ impl Translator {
                 .system_for_peers
                 .clone_from(&self.given.system_authorities);
         }
+        let rules = &mut rest.ports.peers;
         if self.settings.iter().any(|setting| setting.name.ends_with("-ca")) {
             self.copy("peer-crl-file", "tls-peer-crl");
+            rules.nodes.names = self.take_list("peer-cert-allowed-cn");
+            rules.nodes.hosts = self.take_list("peer-cert-allowed-hostname");
         }
-        let rules = &mut rest.ports.peers;
-        rules.nodes.names = self.take_list("peer-cert-allowed-cn");
-        rules.nodes.hosts = self.take_list("peer-cert-allowed-hostname");
         rules.dialling = match (
             self.take("peer-client-cert-file"),
             self.take("peer-client-key-file"),
@@ -136,11 +140,21 @@ impl Translator {
                 return Err(half.invalid("set both --peer-client-cert-file and --peer-client-key-file"));
             }
         };
-        self.unused(
-            CHECKS_OF_PEERS,
-            "without --peer-trusted-ca-file, these have no effect",
-        );
-        Ok(())
+        self.refuse_checks(
+            &checks::OF_PEERS,
+            "peers need none without an authority: set --peer-trusted-ca-file",
+        )
+    }
+
+    fn refuse_client_checks(&mut self, cause: &str) -> Result<()> {
+        self.refuse_checks(&checks::OF_CLIENTS, cause)?;
+        checks::refuse(&self.given.client_names, cause)
+    }
+
+    /// Takes checks that apply to no port, and fails if one of them is on.
+    fn refuse_checks(&mut self, flags: &[&str], cause: &str) -> Result<()> {
+        let values: Vec<_> = flags.iter().filter_map(|flag| self.take(flag)).collect();
+        checks::refuse(&values, cause)
     }
 
     /// Sets the authority of a port, and returns whether there is one. A `requirement` of certificates without a

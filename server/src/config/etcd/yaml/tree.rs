@@ -25,7 +25,28 @@ pub(super) struct Tree(Vec<Node>);
 
 impl Tree {
     pub(super) fn parse(text: &str) -> Result<Tree, ScanError> {
-        Tree::parse_strictly(text).or_else(|error| Tree::parse_strictly(&repaired(text)).map_err(|_| error))
+        Tree::parse_with_comments(text.to_owned())
+            .or_else(|error| Tree::parse_with_comments(repaired(text)).map_err(|_| error))
+    }
+
+    /// etcd also reads a comment that follows a closing quote or bracket without a space. The parser finds each.
+    fn parse_with_comments(mut text: String) -> Result<Tree, ScanError> {
+        loop {
+            let error = match Tree::parse_strictly(&text) {
+                Ok(tree) => return Ok(tree),
+                Err(error) => error,
+            };
+            let lines = text
+                .split_inclusive('\n')
+                .take(error.marker().line().saturating_sub(1));
+            let line: usize = lines.map(str::len).sum();
+            match text[line..].char_indices().nth(error.marker().col()) {
+                Some((at, '#')) if !text[..line + at].ends_with(char::is_whitespace) => {
+                    text.insert(line + at, ' ')
+                }
+                Some(_) | None => return Err(error),
+            }
+        }
     }
 
     fn parse_strictly(text: &str) -> Result<Tree, ScanError> {
