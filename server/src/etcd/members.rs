@@ -109,11 +109,16 @@ fn refusal(error: RosterError) -> Status {
 
 fn response(service: &Service, header: &Header, list: &MemberList) -> MemberListResponse {
     let scheme = if service.settings.has_tls { "https" } else { "http" };
-    let members = list.members.iter().map(|listed| started(listed, scheme));
     MemberListResponse {
         header: records::header(header),
-        members: members.chain(list.reservations.iter().map(unstarted)).collect(),
+        members: all(list, scheme),
     }
+}
+
+/// The members and the reservations. `scheme` is for members that have announced only addresses.
+pub(super) fn all(list: &MemberList, scheme: &str) -> Vec<Member> {
+    let members = list.members.iter().map(|listed| started(listed, scheme));
+    members.chain(list.reservations.iter().map(unstarted)).collect()
 }
 
 fn started(listed: &ListedMember, scheme: &str) -> Member {

@@ -17,6 +17,7 @@
 //! auth.rs         users, roles and logins            members.rs  the list of members, and its changes
 //! snapshot.rs     Snapshot, in etcd's format      pieces.rs   large responses
 //! last_deletes.rs the deletes in a snapshot          idempotency.rs  writes that are safe to repeat
+//! peer_pages.rs   /members and /version at the peer port
 //! ```
 //! gRPC and the JSON gateway differ mainly in `requests.rs` and `reply.rs`. All of it runs on the HTTP threads.
 //!
@@ -50,6 +51,7 @@ mod members;
 mod methods;
 mod outgoing;
 mod pages;
+mod peer_pages;
 mod pieces;
 mod range;
 mod records;
@@ -65,6 +67,7 @@ mod websocket;
 pub(crate) use call::token;
 pub(crate) use ending::is_waiting_call;
 pub(crate) use methods::{Route, method_names};
+pub(crate) use peer_pages::{PeerPage, peer_page};
 use raftkv_etcd::VERSION;
 pub(crate) use reply::EndsWithClient;
 pub(crate) use session::{Service, Settings};

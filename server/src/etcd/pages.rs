@@ -39,6 +39,11 @@ const READY: &[(&str, Check)] = &[
     ("non_learner", Check::NonLearner),
 ];
 
+/// The text of `/version`. Scripts rely on the order of the fields.
+pub(super) fn versions() -> String {
+    format!(r#"{{"etcdserver":"{VERSION}","etcdcluster":"{CLUSTER_VERSION}","storage":"{CLUSTER_VERSION}"}}"#)
+}
+
 impl Page {
     pub(super) fn of(uri: &Uri) -> Option<Page> {
         // Without these parameters `/readyz` is the probe of raftkv.
@@ -69,13 +74,7 @@ impl Page {
 
     pub(super) async fn answer(self, service: Arc<Service>, uri: Uri) -> Response {
         match self {
-            // Scripts rely on the order of the fields.
-            Page::Version => {
-                let text = format!(
-                    r#"{{"etcdserver":"{VERSION}","etcdcluster":"{CLUSTER_VERSION}","storage":"{CLUSTER_VERSION}"}}"#
-                );
-                ([(header::CONTENT_TYPE, "application/json")], text).into_response()
-            }
+            Page::Version => ([(header::CONTENT_TYPE, "application/json")], versions()).into_response(),
             Page::Live if service.node.is_open() => "ok\n".into_response(),
             Page::Live => (StatusCode::SERVICE_UNAVAILABLE, errors::STOPPED.message).into_response(),
             Page::Health => {

@@ -16,6 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::client::{self, Greeted};
+use super::http_request;
 use super::peer::PeerArrival;
 use crate::access::{Login, Standing};
 use crate::queues::Turns;
@@ -23,7 +24,7 @@ use crate::runtime::{MemoryBudget, NodeHandle, Stop, when_woken};
 use crate::transport::handshake::{self, HandshakeError, Port, Speaks};
 use crate::transport::{
     Claim, ConnectionLimit, FileBudget, FilePermit, NodeContext, Place, SPARED, Slot, Trust, Tunnel, Usage,
-    bad_request, credentials, socket,
+    credentials, socket,
 };
 
 /// Pause after a failed accept, which mostly means too many open files. An immediate retry would only use CPU
@@ -167,8 +168,9 @@ async fn greet(tcp: TcpStream, slot: Slot, shared: &ListenerContext) -> io::Resu
     let received = tokio::time::timeout_at(deadline, receiving).await;
     let (speaks, incoming) = match received.unwrap_or(Err(HandshakeError::TooSlow)) {
         Ok(greeted) => greeted,
-        Err(error) if handshake::is_http(&error) => {
-            return redirect_http(&stream, context).await.map(|()| None);
+        Err(HandshakeError::Http(received)) => {
+            let answer = http_request::answer(&stream, received, shared);
+            return tokio::time::timeout_at(deadline, answer).await?.map(|()| None);
         }
         Err(error) => return Err(handshake::invalid(error)),
     };
@@ -283,18 +285,4 @@ async fn accept_within(tcp: TcpStream, context: &NodeContext) -> Result<Stream, 
             Ok(accepted?)
         }
     }
-}
-
-async fn redirect_http(stream: &Stream, context: &NodeContext) -> io::Result<()> {
-    let scheme = if context.ports.clients.is_some() {
-        "https"
-    } else {
-        "http"
-    };
-    let hint = match &context.http {
-        Some(http) => format!("the HTTP API is at {scheme}://{http}"),
-        None => "this server has no HTTP API (start it with --http :8080)".to_owned(),
-    };
-    let answer = bad_request(&format!("this port speaks raftkv's native protocol; {hint}"));
-    stream.write_all(answer.as_bytes()).await
 }

@@ -16,6 +16,7 @@
 
 mod accept;
 mod client;
+mod http_request;
 mod outbox;
 mod peer;
 mod requests;

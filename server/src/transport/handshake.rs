@@ -52,6 +52,9 @@ pub(crate) enum HandshakeError {
     TooSlow,
     #[error("the handshake of a peer contains no identity")]
     Anonymous,
+    /// The listener has received the beginning of an HTTP request, and no hello.
+    #[error("got an HTTP request")]
+    Http(ReadBuffer),
 }
 
 /// Receiving side of a connection after its handshake: bytes that have arrived, and their decoder.
@@ -116,7 +119,12 @@ pub(crate) async fn receive(
     node: &impl NodeAccess,
 ) -> Result<(Speaks, Incoming), HandshakeError> {
     let mut incoming = Incoming::new(context.limits.announced().request_bytes + FRAME_SLACK_BYTES);
-    let mut hello = decode_hello(&incoming.first_frame(stream).await?)?;
+    let mut hello = match incoming.first_frame(stream).await {
+        Err(error) if is_http(&error) => {
+            return Err(HandshakeError::Http(incoming.buffer));
+        }
+        frame => decode_hello(&frame?)?,
+    };
     let login = log_in(caller, &mut hello, node).await;
     // A copy and its original must hear each other. `arrival.rs` limits what they send.
     let peer = hello.node.take_if(|_| hello.speaker == Speaker::Peer);
@@ -190,6 +198,11 @@ fn check_client(context: &NodeContext, stream: &Stream, speaker: Speaker) -> Res
                   the HTTP port"
                 .to_owned(),
     })
+}
+
+/// Returns whether the other side would be admitted as a node.
+pub(crate) fn may_act_as_node(context: &Arc<NodeContext>, stream: &Stream) -> bool {
+    proof(context, stream, Speaker::Forwarder) != Proof::NoNode
 }
 
 fn proof(context: &Arc<NodeContext>, stream: &Stream, speaker: Speaker) -> Proof {

@@ -194,6 +194,13 @@ impl NodeLoop {
                 status = "SERVING",
                 "ready: this node serves requests"
             );
+            // Bitnami's start script waits for these words, to learn that the member has not been removed.
+            if self.context.ports.etcd.is_of_etcd && self.node.member_list().members.len() > 1 {
+                info!(
+                    etcd_api = "established TCP streaming connection with remote peer",
+                    "the other members accept this node"
+                );
+            }
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ mod founding;
 mod members;
 mod protection;
 mod runbooks;
+mod scripts;
 mod site;
 
 use std::io::{Read, Write};
@@ -117,6 +118,14 @@ fn certificates_of_peers_and_of_clients_work_only_at_their_own_port() {
     assert!(site.speaks_as_node(1, "peer"));
     assert!(!site.speaks_as_node(1, "server"));
     assert!(site.reads_natively(1, Some("client")));
+    assert_eq!(
+        site.members_at_peer_port(1, "peer")
+            .unwrap()
+            .as_array()
+            .map(Vec::len),
+        Some(2)
+    );
+    assert!(site.members_at_peer_port(1, "client").is_err());
 }
 
 #[test]
@@ -124,7 +133,8 @@ fn the_port_of_peers_is_no_way_around_the_certificates_of_clients() {
     let site = Site::with_two_authorities();
     let plain = format!("http://127.0.0.1:{}", site.port(1));
     let mut node = site.etcd(&format!(
-        "{} --listen-peer-urls={plain} --initial-advertise-peer-urls={plain}",
+        "{} --listen-peer-urls={plain} --initial-advertise-peer-urls={plain} --peer-client-cert-auth=false \
+         --peer-trusted-ca-file=",
         kubeadm(&site, 0, 0)
     ));
     wait_until_ready(site.port(2));

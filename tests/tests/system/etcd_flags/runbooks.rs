@@ -29,6 +29,10 @@ impl Site {
         }
     }
 
+    pub(super) fn client_url(&self, k: usize) -> String {
+        format!("http://127.0.0.1:{}", self.ports.port(2 * k))
+    }
+
     pub(super) fn peer_url(&self, k: usize) -> String {
         format!("http://127.0.0.1:{}", self.ports.port(2 * k + 1))
     }
@@ -65,7 +69,7 @@ impl Site {
     }
 
     pub(super) fn call(&self, k: usize, path: &str, body: &Value) -> Value {
-        let url = format!("http://127.0.0.1:{}/v3/{path}", self.ports.port(2 * k));
+        let url = format!("{}/v3/{path}", self.client_url(k));
         let mut reply = Value::Null;
         eventually(path, || {
             reply = post(&url, &body.to_string()).body;

@@ -129,13 +129,27 @@ impl Site {
         path: &str,
         body: &str,
     ) -> Result<serde_json::Value, String> {
+        self.request(place, (name, "ca"), path, body)
+    }
+
+    pub(super) fn members_at_peer_port(&self, place: usize, name: &str) -> Result<serde_json::Value, String> {
+        self.request(place, (name, "peer-ca"), "/members", "")
+    }
+
+    fn request(
+        &self,
+        place: usize,
+        (name, authority): (&str, &str),
+        path: &str,
+        body: &str,
+    ) -> Result<serde_json::Value, String> {
         let method = if body.is_empty() { "GET" } else { "POST" };
         let request = format!(
             "{method} {path} HTTP/1.0\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
         block_on(async {
-            let stream = self.dial(place, name, "ca").await?;
+            let stream = self.dial(place, name, authority).await?;
             stream
                 .write_all(request.as_bytes())
                 .await
