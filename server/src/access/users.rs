@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use raftkv_protocol::{Failure, Guard, Header, LeaseId, LeaseQuery, Owner, RateLimit, Request, Response};
+use raftkv_protocol::{
+    ErrorCode, Failure, Guard, Header, LeaseId, LeaseQuery, Owner, RateLimit, Request, Response,
+};
 use raftkv_raft::{RoleName, Time};
 use tokio::sync::watch;
 
@@ -19,6 +21,12 @@ use crate::load::LoadMeter;
 use crate::rights::{Edition, Need, Rights};
 use crate::store::{AuthState, LeaseCallers, Store, StoredLimit};
 
+const USERS_UNKNOWN: &str = "this node does not know the users of its cluster yet; the request changed nothing, retry or use another node";
+
+const USERS_MISSING: &str = "this node serves no clients, because only users would keep strangers out, and the cluster \
+    has none: run `kvctl auth setup` at another node, or restart this one with --access, required client certificates \
+    or --trusted-network";
+
 /// A way to send requests to this node.
 pub(crate) trait NodeAccess {
     /// Sends a request and waits for its response.
@@ -32,7 +40,14 @@ pub(crate) fn barrier() -> Request {
 
 /// Waits until the node has applied all acknowledged writes.
 pub(super) async fn pass_barrier(node: &impl NodeAccess) -> Result<Header, Failure> {
-    let response = node.call(barrier().into()).await?;
+    // This guard fails only at a node that serves no clients for lack of users.
+    let guard = Some(Guard::Node);
+    let response = node
+        .call(Admitted {
+            guard,
+            ..barrier().into()
+        })
+        .await?;
     response.outcome.map(|_| response.header)
 }
 
@@ -69,8 +84,7 @@ pub(crate) struct Applied {
 }
 
 impl Users {
-    /// States that nothing but the users keeps strangers out of this node. While it knows of none, it serves only
-    /// clients with a certificate.
+    /// States that nothing but the users keeps strangers out of this node. While it knows of none, all guards fail.
     pub(crate) fn require(&self) {
         self.are_required.store(true, Ordering::Release);
     }
@@ -176,9 +190,18 @@ impl Users {
         self.applied.borrow().state().is_enabled()
     }
 
-    /// See [`Edition::confirm`].
+    /// See [`Edition::confirm`] and [`Users::require`].
     pub(crate) fn confirm(&self, guard: &Guard, need: Option<&Need>) -> Result<(), Failure> {
-        self.applied.borrow().edition.confirm(guard, need)
+        let edition = &self.applied.borrow().edition;
+        if self.are_required() && !edition.users().is_enabled() {
+            let reason = if edition.may_miss_users() {
+                USERS_UNKNOWN
+            } else {
+                USERS_MISSING
+            };
+            return Err(Failure::new(ErrorCode::NotServing, reason));
+        }
+        edition.confirm(guard, need)
     }
 
     /// See [`Edition::may_miss_users`].

@@ -113,7 +113,11 @@ pub(super) async fn enable(session: &Session, _: Empty) -> Result<Done> {
 }
 
 pub(super) async fn disable(session: &Session, _: Empty) -> Result<Done> {
-    change(session, AuthCommand::Disable).await
+    let state = session.service.node.state();
+    match state.objection_to_disabling(&session.login).await {
+        Some(error) => Err(refusal(&error)),
+        None => change(session, AuthCommand::Disable).await,
+    }
 }
 
 /// Decodes the field `hashedPassword`. The state machine checks the form of the hash.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use raftkv_protocol::internal::peek_request;
 use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
+    Answer, AuthAnswer, AuthCommand, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
     MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request,
 };
 
@@ -340,7 +340,14 @@ async fn managed(
             let (header, top) = node.top(grouping, guard, LONGEST_TIMEOUT).await?;
             Ok((header, ExtensionAnswer::Top(Box::new(top)).into()))
         }
-        (_, Some(login)) => login.manage(&node.with_timeout(timeout), request).await,
+        (_, Some(login)) => {
+            if matches!(request, AuthRequest::Change(AuthCommand::Disable))
+                && let Some(error) = node.state().objection_to_disabling(&login).await
+            {
+                return Ok((node.state().header(), AuthAnswer::Refused(error)));
+            }
+            login.manage(&node.with_timeout(timeout), request).await
+        }
         (_, None) => unreachable!("nodes ask only for the load"),
     }
 }

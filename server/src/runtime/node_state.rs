@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use raftkv_protocol::{ClusterVersion, Header, MemberId, NodeId, Revision};
+use raftkv_protocol::{AuthError, ClusterVersion, Header, MemberId, NodeId, Revision};
 use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{SharedGate, Stop};
-use crate::access::Users;
+use crate::access::{Admitted, Login, Users};
 use crate::internal::Restart;
 use crate::membership::FIRST_EPOCH;
 use crate::metrics::Refusals;
 use crate::store::Store;
-use crate::transport::{NodeContext, Tunnels};
+use crate::transport::{NodeContext, Tunnels, members_that_need_users};
 
 /// The node's knowledge of a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,6 +106,19 @@ impl Leaving {
 }
 
 impl NodeState {
+    /// Returns the refusal of `auth disable`, if that would open a member to strangers. A client that is no
+    /// administrator learns nothing here, and is denied later.
+    pub(crate) async fn objection_to_disabling(&self, login: &Login) -> Option<AuthError> {
+        Admitted::administrator(login.grants()).ok()?;
+        let members = members_that_need_users(self.context.get()?).await;
+        let names = members.iter().map(ToString::to_string);
+        let names = names.reduce(|list, next| format!("{list}, {next}"))?;
+        Some(AuthError::Invalid(format!(
+            "without users, other machines could read and change all data at {names}: first restart each of these \
+             nodes with --access, with --tls-client-certificates required, or with --trusted-network"
+        )))
+    }
+
     /// Publishes the term of the known leader, and the numbers of the store. Returns whether the leader has changed.
     pub(super) fn publish(
         &self,

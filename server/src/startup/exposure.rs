@@ -14,8 +14,10 @@ use crate::transport::{Authentication, Exposure, PortTls, Reachable};
 pub(super) fn checked(settings: &ServerSettings, tls: &PortTls) -> Result<Exposure, ConfigError> {
     let network = &settings.network;
     let addresses = reachable(network, tls);
-    // etcd's flags must keep working, so such an address in them counts as the switch.
-    let is_chosen = network.trust.etcd.is_some() && !addresses.is_empty();
+    // Such an address counts as the switch in etcd's flags, which must keep working, and in the `Config` of an embedding
+    // program, which cannot have the switch.
+    let is_embedded = network.endpoints.listen.is_empty();
+    let is_chosen = (network.trust.etcd.is_some() || is_embedded) && !addresses.is_empty();
     let exposure = Exposure {
         addresses,
         has_access_file: network.access_file.is_some(),

@@ -4,8 +4,9 @@
 //! Only the users are not known from the settings. They can be in the log, or at other members after the loss of a disk.
 //! So a node that depends on them starts, and three rules cover the case that they are missing:
 //!
-//! - The node serves only clients with a certificate while it knows of no users (`access/caller.rs`).
-//! - Its start fails as soon as it has caught up, and has found none (`runtime/node_loop/reports.rs`).
+//! - While the node knows of no users, it answers only requests for its status (`access/users.rs`).
+//! - Its start fails as soon as it has caught up, and has found none, unless it has just joined a running cluster
+//!   (`runtime/node_loop/reports.rs`).
 //! - No member accepts `auth disable` while this node answers (`login_survey.rs`).
 
 use crate::config::{ConfigError, HostPort};

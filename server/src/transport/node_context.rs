@@ -137,8 +137,7 @@ impl NodeContext {
             info.warnings.push(PORT_UNPROTECTED.to_owned());
         }
         if let Err(error) = self.check_exposure() {
-            let warning =
-                format!("this node refuses clients without a certificate, and its next start fails: {error}");
+            let warning = format!("this node serves no clients, and its next start fails: {error}");
             info.warnings.push(warning);
         }
     }

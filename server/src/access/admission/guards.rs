@@ -5,6 +5,7 @@
 //! | write | by the state machine, at its entry |
 //! | read | when its answer is ready, so a linearizable one meets all acknowledged changes of users |
 //! | change of members, and the like | after a read that precedes it, if this node can lag |
+//! | any change without rules, at a node that requires users | after a read that precedes it |
 //!
 //! A node that has just started holds local reads back itself, until it knows its users.
 
@@ -70,15 +71,18 @@ impl Admitted {
         let Some(guard) = self.guard.take() else {
             return self;
         };
+        // Without users, the state machine would accept the change of any client.
+        let may_be_stranger = guard == Guard::Local && users.are_required();
+        let may_be_outdated = || may_be_stranger || users.may_lag();
         let (is_read, must_catch_up) = match &self.request {
             Request::Status | Request::NodeInfo => (false, false),
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => {
-                (false, users.may_lag())
+                (false, may_be_outdated())
             }
-            Request::Roster(roster) => (false, roster.is_change() && users.may_lag()),
+            Request::Roster(roster) => (false, roster.is_change() && may_be_outdated()),
             Request::Write(command) => (
                 command.only_reads(),
-                is_unguarded_trim(command) && users.may_lag(),
+                may_be_stranger || (is_unguarded_trim(command) && users.may_lag()),
             ),
             _ => (true, false),
         };

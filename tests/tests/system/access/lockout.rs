@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use raftkv_harness::{Binaries, Cluster, Kvctl, Printed, eventually, ok, skip};
+use raftkv_harness::{Binaries, Cluster, Kvctl, Printed, eventually, ok};
 use serde_json::{Value, json};
 
 const LOCKOUT: &str = "no administrator has a password or a token";
@@ -188,51 +188,6 @@ fn a_grant_prints_its_keys_and_doubts_patterns_folders_and_lists() {
     assert_eq!(warnings(&kvctl, "role grant r read --from a --to b"), "");
     ok(run(&kvctl, "auth public a/ --all"));
     assert!(ok(run(&kvctl, "auth status")).ends_with("prefix a/\n"));
-}
-
-/// Starts a node on every interface, with TLS and without required certificates. Prints its warnings before and after
-/// `auth enable`.
-const OPEN_NODE: &str = r#"
-    ip link set lo up
-    kvctl certificate node node1 --host 127.0.0.1
-    export KVCTL_TLS_CA=certificates/ca.pem
-    run() {
-        : >log
-        server --id node1 --http :8080 --tls-cert certificates/node1.pem --tls-key certificates/node1.key 2>log &
-        trap "kill $!" EXIT
-        kvctl status --wait 60s 2>&1
-        until grep -q 'ready: ' log; do kill -0 $!; sleep 0.1; done
-        eval "$1"
-        trap - EXIT
-        kill $!
-        wait
-        sed 's/^/log: /' log
-    }
-    run 'echo secret | kvctl user add root --role root; kvctl auth enable'
-    echo RESTART
-    run true
-"#;
-
-#[test]
-fn an_open_node_warns_in_its_log_and_status_and_one_with_users_does_not() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let isolated = |script: &str| {
-        let mut command = with_programs("unshare", directory.path());
-        command.args(["--map-root-user", "--net", "sh", "-ec", script]);
-        command
-    };
-    let probe = isolated("ip link set lo up").status();
-    if !probe.is_ok_and(|status| status.success()) {
-        return skip("network namespaces or iproute2 are not available");
-    }
-    let (code, text) = finish(&mut isolated(OPEN_NODE), "");
-    assert_eq!(code, Some(0), "{text}");
-    let (open, safe) = text.split_once("RESTART").expect("two runs");
-    for source in ["warning: node1: ", "log: "] {
-        let warns = |line: &str| line.starts_with(source) && line.contains("change all data without a login");
-        assert!(open.lines().any(warns), "{source}: {open}");
-    }
-    assert!(!safe.contains("other machines"), "{safe}");
 }
 
 #[test]

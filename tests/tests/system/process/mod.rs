@@ -1,5 +1,6 @@
 //! Tests of the program itself: its output and its exit status.
 
+mod exposure;
 mod few_files;
 mod first_minute;
 mod product;
