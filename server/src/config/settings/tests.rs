@@ -54,10 +54,11 @@ fn every_flag_is_a_variable_and_a_key() {
                 .rev()
                 .map(|choice| choice.get_name())
                 .chain(["/x", "777", "192.0.2.1"]);
-        let value = values.find(|value| parse([format!("--{name}={value}").into()]).is_ok());
-        let value = value.unwrap_or_else(|| panic!("--{name} must take a value"));
-        let typed = flags(&format!("--{name} {value}"), "", "");
-        assert_ne!(typed, flags("", "", ""), "{name}");
+        let with = |value: &str| flags(&format!("--{name}={value}"), "", "");
+        let is_valid = |value: &str| parse([format!("--{name}={value}").into()]).is_ok();
+        let value = values.find(|value| is_valid(value) && with(value) != flags("", "", ""));
+        let value = value.unwrap_or_else(|| panic!("--{name} must take a value that has an effect"));
+        let typed = with(value);
         assert_eq!(typed, flags("", &format!("{}={value}", variable(name)), ""));
         assert_eq!(typed, flags("", "", &format!("{name} = '{value}'")));
     }

@@ -182,7 +182,7 @@ impl NodeLoop {
             match self.context.check_exposure() {
                 // The cluster may just have made this node a voter, and would lose its quorum if that were the second.
                 Err(error) if self.reports.has_joined => {
-                    tracing::error!("this node refuses clients without a certificate: {error}");
+                    tracing::error!("this node serves no clients: {error}");
                 }
                 checked => checked?,
             }
