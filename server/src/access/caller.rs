@@ -119,7 +119,6 @@ impl Caller {
                 Ok(login) if login.name() == Some(name) => {
                     Ok(Secret(String::from_utf8_lossy(password).into()))
                 }
-                Err(error @ LoginError::NotPrivate) => Err(AuthError::Invalid(error.to_string())),
                 Ok(_) | Err(_) => Err(AuthError::LoginFailed),
             });
         }
@@ -211,7 +210,6 @@ impl Caller {
                 let (name, end) = token.user(state).ok_or(LoginError::Unknown)?;
                 return Ok((applied.grants(Some(name), None), end.and_then(expiry_at)));
             }
-            Some(Proof::Named(_)) if !self.credentials.is_private => return Err(LoginError::NotPrivate),
             Some(Proof::Named(hash)) => hash.to_bytes(),
         };
         let token = state.token(&hash).ok_or(LoginError::Unknown)?;
@@ -235,7 +233,6 @@ impl Caller {
             None => Ok((access.of(name), None)),
             Some(Proof::Refused) => Ok((access.of(None), None)),
             Some(Proof::Login(_)) => Err(LoginError::Unknown),
-            Some(Proof::Named(_)) if !self.credentials.is_private => Err(LoginError::NotPrivate),
             Some(Proof::Named(hash)) => {
                 let holder = access.tokens.get(hash).ok_or(LoginError::Unknown)?;
                 Ok((access.of(Some(&holder.name)), holder.expires))

@@ -22,8 +22,6 @@ pub struct Credentials {
     pub rules: Option<Arc<AccessFile>>,
     /// Certificate that the client has presented.
     pub certificate: Option<Certificate>,
-    /// True if the connection uses TLS or the loopback interface. Other connections can not carry tokens.
-    pub is_private: bool,
 }
 
 /// Holder of a verified certificate.
@@ -47,12 +45,6 @@ pub enum LoginError {
     /// The token has expired.
     #[error("the token expired at {0}: ask an administrator for a new one")]
     Expired(Expiry),
-    /// The token has crossed a network without encryption. It was not checked.
-    #[error(
-        "tokens are accepted only over TLS or from a loopback address: connect with TLS, and replace this \
-         token, because others may have read it"
-    )]
-    NotPrivate,
 }
 
 /// A client with its permissions at the time of [`Credentials::log_in`].

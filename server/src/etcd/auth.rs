@@ -88,9 +88,6 @@ pub(super) async fn authenticate(
             header: records::header(&header),
             token: token.0,
         }),
-        (_, AuthAnswer::Refused(AuthError::Invalid(reason))) => {
-            Err(errors::own(Code::Unauthenticated, &reason))
-        }
         (_, AuthAnswer::Refused(error)) => Err(refusal(&error)),
         _ => Err(errors::defect()),
     }

@@ -11,7 +11,6 @@ use futures_util::future::{FutureExt, OptionFuture};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use raftkv_etcd::{Code, Message, Status};
 use raftkv_protocol::ErrorCode;
-use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::ending::Ending;
 use super::idempotency::{self, IdempotencyKey};
@@ -21,7 +20,7 @@ pub(super) use super::requests::Requests;
 use super::requests::{RequestBody, Unread};
 use super::session::Session;
 use super::{Result, Service, errors, gzip};
-use crate::access::{Caller, Login, LoginError};
+use crate::access::{Caller, Login};
 use crate::client::Client;
 use crate::internal::Patience;
 use crate::metrics::{MethodName, RequestKind};
@@ -248,12 +247,7 @@ pub(super) fn log_in(caller: &Caller, method: &MethodName, fields: &HeaderMap) -
     // Clients send their invalid token along when they ask for a new one, and with health checks.
     let is_ignored = method.method == "Authenticate" || method.service == "grpc.health.v1.Health";
     let token = token(fields).filter(|_| !is_ignored);
-    let is_foreign = || token.is_some_and(|token| !token.starts_with(TOKEN_PREFIX.as_bytes()));
-    caller.log_in(token).map_err(|error| match error {
-        // It may be a token of the etcd that this node has replaced.
-        LoginError::NotPrivate if is_foreign() => errors::INVALID_TOKEN,
-        _ => login_refused(&error),
-    })
+    caller.log_in(token).map_err(|_| errors::INVALID_TOKEN)
 }
 
 /// The budget of the client, for messages that are counted outside of its call.
@@ -272,16 +266,8 @@ pub(super) fn memory_of(
 /// Only after that does jetcd log in again.
 pub(super) fn without_valid_token(caller: &Caller, method: &MethodName, refusal: Status) -> Result<Login> {
     match refusal == errors::INVALID_TOKEN && method.service == "etcdserverpb.Watch" {
-        true => caller.with_refused_token().map_err(|error| login_refused(&error)),
+        true => caller.with_refused_token().map_err(|_| errors::INVALID_TOKEN),
         false => Err(refusal),
-    }
-}
-
-/// Translates a refused token.
-pub(super) fn login_refused(error: &LoginError) -> Status {
-    match error {
-        LoginError::NotPrivate => errors::own(Code::Unauthenticated, &error.to_string()),
-        _ => errors::INVALID_TOKEN,
     }
 }
 
@@ -371,40 +357,4 @@ async fn begin_stream<R: Outgoing>(
     }
     let responses = stream::iter(first).chain(responses);
     reply.many(responses)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::access::AccessFile;
-
-    #[test]
-    fn on_an_open_network_only_a_token_of_raftkv_gets_the_advice_to_use_tls() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        std::fs::write(&file, "app admin\n").unwrap();
-        let mut caller = Caller::default();
-        caller.credentials.rules = Some(Arc::new(AccessFile::open(file.path()).unwrap()));
-        let (service, method, kind) = ("etcdserverpb.KV", "Range", "unary");
-        let refusal = |token: &str| {
-            let fields = HeaderMap::from_iter([(TOKEN, token.parse().unwrap())]);
-            log_in(
-                &caller,
-                &MethodName {
-                    service,
-                    method,
-                    kind,
-                },
-                &fields,
-            )
-            .unwrap_err()
-        };
-        for token in [
-            "TmTDWGwuRtHyqNbK.15",
-            "Bearer eyJhbGciOiJIUzI1NiJ9.e30.c2ln",
-            "rkl_short",
-        ] {
-            assert_eq!(refusal(token), errors::INVALID_TOKEN, "{token}");
-        }
-        assert!(refusal("rkv_named").message.contains("only over TLS"));
-    }
 }

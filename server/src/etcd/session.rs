@@ -16,7 +16,6 @@ use raftkv_protocol::{
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::call::login_refused;
 use super::ending::RIGHTS_CHANGED;
 use super::idempotency::IdempotencyKey;
 use super::key_counts::KeyCounts;
@@ -424,7 +423,7 @@ impl Session {
 
     /// Checks the token again for a further request of a stream.
     pub(super) fn use_token(&self) -> Result<()> {
-        self.login.use_token().map_err(|error| login_refused(&error))
+        self.login.use_token().map_err(|_| errors::INVALID_TOKEN)
     }
 
     /// Checks the permissions of the client. A stream depends on them from now on.
@@ -541,7 +540,7 @@ impl Session {
                 login,
                 ..self.clone()
             }),
-            Err(error) => Err(login_refused(&error)),
+            Err(_) => Err(errors::INVALID_TOKEN),
         })
     }
 

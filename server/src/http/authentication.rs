@@ -140,14 +140,13 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// `Basic` makes a browser ask for a password. That must not interrupt a script that handles tokens itself,
-    /// nor invite a token onto an unencrypted network.
-    pub(super) fn new(caller: &Caller, fields: &HeaderMap) -> Challenge {
+    /// `Basic` makes a browser ask for a password. That must not interrupt a script that handles tokens itself.
+    pub(super) fn new(fields: &HeaderMap) -> Challenge {
         let is_script = fields
             .get("sec-fetch-mode")
             .is_some_and(|mode| mode != "navigate");
         Challenge {
-            offers_basic: caller.credentials.is_private && !is_script,
+            offers_basic: !is_script,
         }
     }
 

@@ -170,13 +170,10 @@ impl Services {
                                 && !seat.admits(&credentials, Some(known))
                             {
                                 let version = request.version();
-                                let refusal =
-                                    services
-                                        .refusing()
-                                        .call_router(&credentials, login, &client, request);
+                                let refusal = services.refusing().call_router(login, &client, request);
                                 return last_answer(version, refusal).await;
                             }
-                            services.call_router(&credentials, login, &client, request).await
+                            services.call_router(login, &client, request).await
                         })
                     }
                 }
@@ -204,10 +201,9 @@ impl Services {
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response> {
         let Some(short) = ShortCall::of(&request).filter(|_| self.served == Served::All) else {
-            let credentials = login.caller().clone();
-            return boxed(|| self.call_router(&credentials, Ok(login), client, request));
+            return boxed(|| self.call_router(Ok(login), client, request));
         };
-        let challenge = Challenge::new(login.caller(), request.headers());
+        let challenge = Challenge::new(request.headers());
         let api = self.api_of(&login);
         let meter = self.meter(&api, client);
         short.answer(api, meter, request, move |response| {
@@ -225,12 +221,11 @@ impl Services {
 
     fn call_router(
         &self,
-        credentials: &Caller,
         login: Result<Login, Refusal>,
         client: &Transfer,
         mut request: Request<Incoming>,
     ) -> impl Future<Output = Response> + use<> {
-        let challenge = Challenge::new(credentials, request.headers());
+        let challenge = Challenge::new(request.headers());
         let called = match login {
             Ok(login) => {
                 let path = request.uri().path();

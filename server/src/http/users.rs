@@ -155,7 +155,7 @@ pub(super) async fn issue_token(
     let node = read(&api, request, r#"{"user":"alice","name":"laptop"}"#).await?;
     let body = IssueToken::parse(&node, &api.limits)?;
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-    let (token, stored) = new_token(&body, login.credentials().is_private, now)?;
+    let (token, stored) = new_token(&body, now)?;
     let request = AuthRequest::Change(AuthCommand::AddToken(stored.clone()));
     let (header, _) = api.manage(&login, request).await?;
     let issued = doc::IssuedToken {
@@ -179,17 +179,7 @@ pub(super) async fn revoke_token(Extension(api): Shared, Extension(login): Logge
 }
 
 /// Generates a token, and its record. `now` is the time since 1970.
-fn new_token(
-    wanted: &IssueToken<'_>,
-    is_private: bool,
-    now: Duration,
-) -> Result<(Token, StoredToken), HttpError> {
-    if !is_private {
-        return Err(HttpError::bad_request(
-            "tokens are issued only over TLS or to a loopback address, because others could read the answer: connect \
-             with TLS, or use `kvctl token issue`",
-        ));
-    }
+fn new_token(wanted: &IssueToken<'_>, now: Duration) -> Result<(Token, StoredToken), HttpError> {
     let token =
         Token::generate().map_err(|error| HttpError::from_code(ErrorCode::NotServing, error.to_string()))?;
     let random_name = || format!("{}-{:08x}", wanted.user, fastrand::u32(..));
@@ -246,16 +236,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_needs_a_private_connection_and_lasts_at_least_its_time() {
+    fn a_token_lasts_at_least_its_time() {
         let wanted = IssueToken {
             user: "alice",
             name: None,
             ttl_seconds: Some(Seconds(60_000)),
         };
         let now = Duration::from_millis(1_000_500);
-        let refusal = new_token(&wanted, false, now).expect_err("a plain network");
-        assert!(refusal.message().contains("only over TLS"));
-        let (_, stored) = new_token(&wanted, true, now).expect("a token");
+        let (_, stored) = new_token(&wanted, now).expect("a token");
         assert_eq!((stored.created, stored.expires), (1000, Some(1061)));
         assert!(stored.name.starts_with("alice-"), "{}", stored.name);
         assert_eq!(time(Some(u64::MAX)).0, None);

@@ -33,8 +33,6 @@ pub(crate) fn credentials(
                 .map(Arc::from),
             is_node: is_node(Tls::standing),
         }),
-        // A node has no plain address but on loopback, or in a trusted network (`exposure.rs`).
-        is_private: true,
     };
     Caller {
         credentials,

@@ -21,7 +21,6 @@ fn connection(rules: &str) -> (Credentials, NamedTempFile) {
             name: Some("ops".into()),
             is_node: false,
         }),
-        is_private: true,
     };
     (credentials, file)
 }
@@ -39,19 +38,6 @@ fn a_token_replaces_the_certificate_even_if_it_is_invalid() {
     assert_eq!(refusal(""), LoginError::Unknown);
     assert_eq!(refusal(&TokenHash::of(b"alice").to_string()), LoginError::Unknown);
     assert!(matches!(refusal("old"), LoginError::Expired(_)));
-}
-
-#[test]
-fn valid_and_invalid_tokens_get_the_same_refusal_on_an_open_network() {
-    let (mut credentials, _file) = connection(&format!("alice admin\n{}", line("alice", "")));
-    credentials.is_private = false;
-    for token in [b"alice", b"other"] {
-        assert_eq!(
-            credentials.log_in(Some(token)).unwrap_err(),
-            LoginError::NotPrivate
-        );
-    }
-    assert!(credentials.log_in(None).is_ok());
 }
 
 #[tokio::test]

@@ -451,7 +451,7 @@ pub(super) static CALLS: &[Call] = &[
             ("users", "issue_token"),
             Method::Post,
             users::TOKENS,
-            "Issues a token for a user. For administrators, over TLS or from a loopback address.",
+            "Issues a token for a user. For administrators.",
         )
     },
     Call {
