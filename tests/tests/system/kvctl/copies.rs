@@ -24,7 +24,7 @@ fn an_export_that_fails_leaves_the_last_one() {
 }
 
 #[test]
-fn import_reads_text_as_it_is_saved_and_names_a_missing_part() {
+fn import_reads_text_as_it_is_saved() {
     let cluster = Cluster::start(1);
     let kvctl = cluster.node(0).kvctl();
     for key in ["a", "b"] {
@@ -34,17 +34,6 @@ fn import_reads_text_as_it_is_saved_and_names_a_missing_part() {
     let import = |text: &[u8]| kvctl.run_with_input(&["import"], text);
     let whole = import(exported.as_bytes());
     assert_eq!(whole.stderr, "", "{whole:?}");
-    let (records, _end) = exported.trim_end().rsplit_once('\n').expect("three lines");
-    let cut = import(records.as_bytes());
-    assert_eq!(ok(cut.clone()), "imported 2 keys\n");
-    assert!(cut.stderr.contains("its last part may be missing"), "{cut:?}");
-    let without_first = import(exported.split_once('\n').expect("lines").1.as_bytes());
-    assert!(
-        without_first
-            .stderr
-            .contains("1 records of the export are missing"),
-        "{without_first:?}"
-    );
 
     let saved_by_notepad = format!("\u{feff}{}", exported.replace('\n', "\r\n"));
     assert_eq!(ok(import(saved_by_notepad.as_bytes())), "imported 2 keys\n");
@@ -61,6 +50,68 @@ fn import_reads_text_as_it_is_saved_and_names_a_missing_part() {
 }
 
 #[test]
+fn an_input_with_a_fault_at_its_end_writes_nothing() {
+    let cluster = Cluster::start(1);
+    let kvctl = cluster.kvctl();
+    // These are more records than one transaction takes.
+    let records: String = (0..600)
+        .map(|number| format!("{{\"key\":\"n/{number}\",\"value\":\"v\"}}\n"))
+        .collect();
+    let start = "{\"start\":{}}\n";
+    let large = format!(r#"{{"key":"k","value":"{}"}}"#, "-".repeat((2 << 20) + 1));
+    let file = cluster.directory().join("input");
+    for (before, after, reason) in [
+        (start, "", "no end line"),
+        (start, r#"{"end":{"keys":601}}"#, "has only 600"),
+        ("", r#"{"key":"k","val"#, "ends inside"),
+        ("", r#"{"key":"k"}"#, "line 601"),
+        (
+            "",
+            r#"{"key":"k","value":"v","lease":"ee"}"#,
+            "--skip-missing-leases",
+        ),
+        ("", r#"{"key":"k","value":"v","ttl_second":5}"#, "--force"),
+        ("", &large, "the value at line 601 has 2097153 bytes"),
+    ] {
+        let input = [before, &records, after].concat();
+        assert_refused(
+            &kvctl.run_with_input(&["import"], input.as_bytes()),
+            USAGE,
+            reason,
+        );
+        std::fs::write(&file, input).expect("room");
+        assert_refused(
+            &kvctl.run(&["import", file.to_str().expect("text")]),
+            USAGE,
+            reason,
+        );
+    }
+    let demanding = kvctl.run_with_input(&["import", "--require-complete"], records.as_bytes());
+    assert_refused(&demanding, USAGE, "no end line");
+    assert_eq!(ok(kvctl.run(&["get", "--prefix", "", "--count-only"])), "0\n");
+
+    let filtered = kvctl.run_with_input(&["import"], records.as_bytes());
+    assert_eq!(
+        (&*filtered.stdout, &*filtered.stderr),
+        ("imported 600 keys\n", "")
+    );
+    let forced = kvctl.run_with_input(&["import", "--force"], [start, &records].concat().as_bytes());
+    assert_eq!(ok(forced), "imported 600 keys\n");
+}
+
+#[test]
+fn a_list_of_keys_empties_no_value_unless_its_format_is_named() {
+    let cluster = Cluster::start(1);
+    let kvctl = cluster.kvctl();
+    ok(kvctl.run(&["set", "k", "v"]));
+    let keys = br#"{"header":{"revision":2},"kvs":[{"key":"aw==","mod_revision":2,"version":1}],"count":1}"#;
+    assert_refused(&kvctl.run_with_input(&["import"], keys), USAGE, "--format etcd");
+    assert_eq!(ok(kvctl.run(&["get", "k"])), "v\n");
+    ok(kvctl.run_with_input(&["import", "--format", "etcd"], keys));
+    assert_eq!(ok(kvctl.run(&["get", "k"])), "\n");
+}
+
+#[test]
 fn a_key_with_a_time_to_live_has_the_rest_of_it_after_an_import() {
     let cluster = Cluster::start(1);
     let kvctl = cluster.node(0).kvctl();
@@ -73,8 +124,8 @@ fn a_key_with_a_time_to_live_has_the_rest_of_it_after_an_import() {
     let remaining = |text: &str| {
         let lines = text.lines().map(|line| serde_json::from_str(line).expect("JSON"));
         let records: Vec<serde_json::Value> = lines.collect();
-        assert_eq!(records[1].get("ttl_seconds"), None, "{text}");
-        records[0]["ttl_seconds"].as_f64().expect("a number")
+        assert_eq!(records[2].get("ttl_seconds"), None, "{text}");
+        records[1]["ttl_seconds"].as_f64().expect("a number")
     };
     assert!(
         remaining(&exported) <= 3600.0 && remaining(&exported) > 3000.0,

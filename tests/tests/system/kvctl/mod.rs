@@ -149,19 +149,33 @@ fn what_was_exported_is_imported_as_it_was() {
         (Some(0), ""),
         "{exported:?}"
     );
-    assert!(exported.stderr.contains("1202 keys"), "{exported:?}");
+    assert!(exported.stderr.contains("1203 keys"), "{exported:?}");
     let streamed = ok(source.run(&["export", "--prefix", "a/"]));
     let written = std::fs::read_to_string(file).expect("written");
     assert_eq!(streamed, written);
 
-    assert_eq!(ok(target.run(&["import", file])), "imported 1202 keys\n");
-    let records = |export: &str| export.lines().take(1202).map(str::to_owned).collect::<Vec<_>>();
+    ok(source.run(&["delete", "a/leased"]));
+    assert_eq!(ok(source.run(&["import", file])), "imported 1203 keys\n");
+    assert!(ok(source.run(&["lease", "get", &lease])).ends_with("\na/leased\n"));
+
+    assert_eq!(target.run(&["import", file]).code, USAGE, "the lease is missing");
+    let import = ["import", "--skip-missing-leases"];
+    assert_eq!(
+        ok(target.run(&[&import[..], &[file]].concat())),
+        "imported 1202 keys\n"
+    );
+    let records = |export: &str| {
+        let permanent = export
+            .lines()
+            .filter(|line| line.contains("\"key\"") && !line.contains("lease"));
+        Vec::from_iter(permanent.map(str::to_owned))
+    };
     let exported_again = ok(target.run(&["export"]));
     assert_eq!(records(&exported_again), records(&written));
     ok(target.run(&["set", "a/0000", "changed"]));
     ok(target.run(&["delete", "a/0001"]));
     assert_eq!(
-        ok(target.run_with_input(&["import", "--if-absent"], written.as_bytes())),
+        ok(target.run_with_input(&[&import[..], &["--if-absent"]].concat(), written.as_bytes())),
         "imported 1 key, skipped 1201 existing keys\n"
     );
     assert_eq!(ok(target.run(&["get", "a/0000"])), "changed\n");
@@ -172,10 +186,10 @@ fn what_was_exported_is_imported_as_it_was() {
     let wrong = target.run_with_input(&["import"], b"{\"key\":\"k\",\"value\":\"3\"}\n{\"key\":\"l\"}\n");
     assert_eq!(wrong.code, USAGE, "{wrong:?}");
     assert!(
-        wrong.stderr.contains("line 2") && wrong.stderr.contains("1 key before it"),
+        wrong.stderr.contains("line 2") && wrong.stderr.contains("nothing was written"),
         "{wrong:?}"
     );
-    assert_eq!(ok(target.run(&["get", "k"])), "3\n");
+    assert_eq!(ok(target.run(&["get", "k"])), "2\n");
 }
 
 #[test]

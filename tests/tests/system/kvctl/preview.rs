@@ -93,7 +93,7 @@ fn a_failed_export_fails_the_import_of_its_pipeline() {
     // A killed program leaves no mark.
     let empty = run(&cluster, "import", "");
     assert!(
-        empty.code == Some(0) && empty.stderr.contains("the input is empty"),
+        empty.code == Some(2) && empty.stderr.contains("the input is empty"),
         "{empty:?}"
     );
 }

@@ -1,16 +1,19 @@
-//! `kvctl import`
+//! `kvctl import`. It reads its input once to check it, and again to write it, because the input may be larger than
+//! memory.
 
+mod bounded;
 mod decoder;
+mod error;
 mod input;
 mod objects;
 mod preview;
 mod record;
 mod source;
+mod survey;
 mod writer;
 
-use std::fs::File;
-use std::io::{self, BufReader, IsTerminal, Read};
-use std::path::PathBuf;
+use std::io::{self, IsTerminal};
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
@@ -18,23 +21,30 @@ use serde_json::json;
 use tokio::sync::mpsc;
 
 use self::decoder::Decoder;
-use self::input::{Input, READ_AHEAD};
+use self::error::{ImportError, refused};
+use self::input::Input;
 use self::objects::Unreadable;
 use self::source::Source;
-use self::writer::{Counts, Writer};
+use self::survey::{Survey, decoder_for, read_records};
+use self::writer::{Batch, Counts, Writer};
 use super::encryption::KeyFiles;
 use crate::connection::Options;
+use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::{self, Format, progress};
 
 /// Set keys from JSON: the output of export, consul kv export or etcdctl get -w json
 ///
+/// The whole input is checked before the first write. An input that is invalid, empty or incomplete is refused;
+/// an export that has its start line must have all its keys and its end line too. The input of a pipe is kept in
+/// $TMPDIR meanwhile.
+///
 /// Keys are set in the order of the input, up to 500 in a transaction. If a transaction fails, the error
 /// names its first line; all keys before that line were set, and the import can be run again.
 ///
 /// A time to live (ttl_seconds, remaining_seconds or ttl) starts with the import. A key with a lease is attached
-/// to it if this cluster has that lease. Otherwise it gets its time to live, or is left out if it has none.
-/// Warnings report such keys, unused fields and an incomplete input.
+/// to it if this cluster has that lease, and otherwise gets its time to live. If it has none, the import needs
+/// --skip-missing-leases or --ignore-leases.
 ///
 /// A dry run prints a line for each key that would change: new, changed (another value), or lifetime (the same value
 /// with another time to live or lease). It compares each record with the cluster, not with earlier records. The
@@ -54,40 +64,38 @@ pub(crate) struct Import {
     /// Store that wrote the input. Default: detected from the first records
     #[arg(long, value_enum)]
     format: Option<Source>,
-    /// Import the keys of leases without their lease
+    /// Import the keys of all leases without their lease
     #[arg(long)]
     ignore_leases: bool,
-    /// Exit with code 2 if records or the end of the input are missing. The other records are still imported
+    /// Leave out the keys of leases that this cluster does not have
+    #[arg(long, conflicts_with = "ignore_leases")]
+    skip_missing_leases: bool,
+    /// Also refuse lines that have neither a start line nor an end line, such as a truncated export of version 0.8
     #[arg(long)]
     require_complete: bool,
+    /// Import an input that is incomplete, or whose times to live or leases cannot be read
+    #[arg(long, conflicts_with = "require_complete")]
+    force: bool,
     #[command(flatten)]
     key_files: KeyFiles,
 }
 
 impl Import {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        let mut input = self.open()?;
+        let shown = progress::activity("checking the input");
+        let decoder = decoder_for(&mut input, self.format).map_err(|error| self.unreadable(error))?;
+        let mut at_end = decoder.clone();
+        let survey = Survey::take(&mut input, &mut at_end).map_err(|error| self.unreadable(error))?;
+        drop(shown);
+        self.judge(&at_end)?;
         let mut writer = Writer::new(self, options.lasting_client()?, options.output);
-        let read = self.copy(&mut writer).await?;
-        let imported = writer.counts.imported;
-        let decoder = read.map_err(|unreadable| match unreadable {
-            Unreadable::Io(source) => self.read_trouble(source),
-            Unreadable::Invalid { line, reason } => Trouble::NotAKey {
-                line,
-                reason,
-                imported,
-            },
-        })?;
-        for note in decoder.notes() {
+        writer.check(&survey).await?;
+        self.copy((input, decoder), survey.records, &mut writer).await?;
+        for note in at_end.notes() {
             eprintln!("kvctl: {note}");
         }
         report_left_out(&writer.counts);
-        match decoder.gap() {
-            Some(reason) if self.require_complete => {
-                return Err(Trouble::IncompleteInput { reason, imported });
-            }
-            Some(reason) => eprintln!("kvctl: {reason}"),
-            None => {}
-        }
         match &writer.preview {
             Some(preview) => output::write(preview.end(&writer.counts).as_bytes())?,
             None => output::write_change(&printed(options.output, &writer.counts))?,
@@ -95,87 +103,87 @@ impl Import {
         Ok(Outcome::Done)
     }
 
-    /// Writes all records up to the end of the input, or up to its first fault, which is the inner error.
-    async fn copy(&self, writer: &mut Writer<'_>) -> Result<Result<Decoder, Unreadable>, Trouble> {
-        let input = self.open()?;
+    /// Refuses an input whose records are valid, but which is probably not what the user thinks.
+    fn judge(&self, decoder: &Decoder) -> Result<(), Trouble> {
+        let gap = decoder.gap();
+        if self.require_complete && (gap.is_some() || !decoder.has_end()) {
+            let no_end = || "the input has no end line, which --require-complete demands".to_owned();
+            return Err(refused(gap.unwrap_or_else(no_end)));
+        }
+        if !self.force {
+            let mut doubts = gap.into_iter().chain(decoder.lost_lifetime());
+            doubts.try_for_each(|doubt| confirm::doubtful_change(&doubt))?;
+        }
+        decoder.ambiguity().map(refused).map_or(Ok(()), Err)
+    }
+
+    /// Writes the records of a checked input, which has this number of them.
+    async fn copy(
+        &self,
+        (mut input, mut decoder): (Input, Decoder),
+        records: u64,
+        writer: &mut Writer<'_>,
+    ) -> Result<(), Trouble> {
         // The lines of a dry run would break the bar.
         let bar = match self.dry_run && io::stdout().is_terminal() {
             true => ProgressBar::hidden(),
-            false => progress::keys(None),
+            false => progress::keys(Some(records)),
         };
-        let (sender, receiver) = mpsc::channel(READ_AHEAD);
-        let parse = move || objects::read(input, &|object| sender.blocking_send(object).is_ok());
+        // The parser prepares the next batch while one is being written.
+        let (sender, mut batches) = mpsc::channel(1);
+        let parse = move || {
+            let mut batch = Batch::default();
+            read_records(&mut input, &mut decoder, |line, record| {
+                let full = batch.push(line, record);
+                full.is_none_or(|full| sender.blocking_send(full).is_ok())
+            })?;
+            // If the writer has failed, it reports that.
+            let _ = sender.blocking_send(batch);
+            Ok(())
+        };
         let parser = std::thread::Builder::new()
             .spawn(parse)
             .map_err(Trouble::Runtime)?;
-        let mut input = Input::new(receiver);
-        let mut objects = input.sample().await;
-        let listing = match self.format.is_none() && Source::needs_listing(&objects) {
-            true => input
-                .peek_listing()
-                .await
-                .map_err(|error| temporary_trouble(&error))?,
-            false => None,
+        let mut sent = 0;
+        while let Some(batch) = batches.recv().await {
+            sent += batch.records();
+            writer.send(batch).await?;
+            bar.set_position(sent);
+        }
+        let reason = match parser.join().expect("the parser does not panic") {
+            Ok(()) if sent == records => return Ok(()),
+            Ok(()) | Err(Unreadable::Invalid { .. }) => {
+                "the file has changed since it was checked".to_owned()
+            }
+            Err(error) => self.unreadable(error).to_string(),
         };
-        let mut decoder = Decoder::new(self.format, &objects, listing.as_ref());
-        while !objects.is_empty() {
-            for object in objects.drain(..) {
-                let line = object.line;
-                match decoder.decode(object) {
-                    Ok(Some(record)) => writer.push(line, record).await?,
-                    Ok(None) => {}
-                    Err(reason) => {
-                        writer.send().await?;
-                        return Ok(Err(Unreadable::Invalid { line, reason }));
-                    }
-                }
-            }
-            bar.set_position(writer.progress());
-            input
-                .receive(&mut objects)
-                .await
-                .map_err(|error| temporary_trouble(&error))?;
-        }
-        writer.send().await?;
-        Ok(parser
-            .join()
-            .expect("the parser does not panic")
-            .map(|()| decoder))
+        let imported = writer.counts.imported;
+        Err(ImportError::Broken { reason, imported }.into())
     }
 
-    /// Opens the clear content of the input.
-    fn open(&self) -> Result<Box<dyn Read + Send>, Trouble> {
-        let content = self.key_files.keys()?.unlock(BufReader::new(self.open_file()?));
-        Ok(Box::new(content.map_err(|source| self.read_trouble(source))?))
+    fn path(&self) -> Option<&Path> {
+        self.file.as_deref().filter(|path| path.as_os_str() != "-")
     }
 
-    fn open_file(&self) -> Result<Box<dyn Read + Send>, Trouble> {
-        match &self.file {
-            Some(path) if path.as_os_str() != "-" => {
-                let file = File::open(path).map_err(|source| self.read_trouble(source))?;
-                Ok(Box::new(file))
-            }
-            None if io::stdin().is_terminal() => Err(Trouble::NoLines),
-            Some(_) | None => Ok(Box::new(io::stdin())),
+    fn open(&self) -> Result<Input, Trouble> {
+        let keys = self.key_files.keys()?;
+        match self.path() {
+            Some(path) => Input::open(path, keys).map_err(|error| self.unreadable(error.into())),
+            None if self.file.is_none() && io::stdin().is_terminal() => Err(Trouble::NoLines),
+            None => Ok(Input::of_pipe(io::stdin(), keys)),
         }
     }
 
-    fn read_trouble(&self, source: io::Error) -> Trouble {
-        match &self.file {
-            Some(path) => Trouble::ReadLines {
-                path: path.clone(),
+    fn unreadable(&self, error: Unreadable) -> Trouble {
+        match error {
+            Unreadable::Io(source) => Trouble::ReadLines {
+                path: self.path().unwrap_or(Path::new("standard input")).to_owned(),
                 source,
             },
-            None => Trouble::ReadInput(source),
+            Unreadable::Invalid { line, reason } => refused(format!(
+                r#"line {line} is not a record like {{"key":"a","value":"1"}}: {reason}"#
+            )),
         }
-    }
-}
-
-fn temporary_trouble(source: &io::Error) -> Trouble {
-    let advice = "set TMPDIR, or use --format, which needs no temporary file";
-    Trouble::WriteFile {
-        path: std::env::temp_dir(),
-        source: io::Error::other(format!("{source}; {advice}")),
     }
 }
 
@@ -188,7 +196,7 @@ fn report_left_out(counts: &Counts) {
     }
     if counts.without_lease > 0 {
         eprintln!(
-            "kvctl: left out {} whose lease is not available; --ignore-leases makes them permanent keys",
+            "kvctl: left out {} whose lease is missing",
             counted(counts.without_lease, "key")
         );
     }

@@ -1,77 +1,85 @@
-//! The objects of an input in portions, with the look ahead that the detection of its source needs.
+//! An input that can be read several times, so that all of it is checked before the first write.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Lines, Seek, Write};
+use std::io::{self, BufReader, Read, Seek, Write};
+use std::path::Path;
 
-use serde_json::Value;
-use tokio::sync::mpsc::Receiver;
+use raftkv_tls::encryption::SecretKeys;
+use tempfile::SpooledTempFile;
 
-use super::objects::Object;
-use super::writer::{BATCH_BYTES, BATCH_KEYS};
+use super::objects::{self, Object, Unreadable};
 
-/// Number of objects that the parser reads ahead.
-pub(super) const READ_AHEAD: usize = 32;
+/// Size up to which the copy of a pipe stays in memory, in bytes.
+const MEMORY_BYTES: usize = 8 << 20;
+const BUFFER_BYTES: usize = 64 << 10;
 
-/// Receiver of the objects from the parser.
+/// A file or a pipe, with the keys that decrypt it.
 pub(super) struct Input {
-    receiver: Receiver<Object>,
-    /// Objects that were received ahead, in a temporary file.
-    stored: Option<Lines<BufReader<File>>>,
+    bytes: Bytes,
+    keys: SecretKeys,
+}
+
+enum Bytes {
+    File(File),
+    /// `copy` has all that was read from the pipe so far. An encrypted input stays encrypted there.
+    Pipe {
+        copy: SpooledTempFile,
+        rest: Box<dyn Read + Send>,
+    },
 }
 
 impl Input {
-    pub(super) fn new(receiver: Receiver<Object>) -> Input {
-        Input {
-            receiver,
-            stored: None,
-        }
+    pub(super) fn open(path: &Path, keys: SecretKeys) -> io::Result<Input> {
+        let file = File::open(path)?;
+        Ok(match file.metadata()?.is_file() {
+            true => Input {
+                bytes: Bytes::File(file),
+                keys,
+            },
+            false => Input::of_pipe(file, keys),
+        })
     }
 
-    /// Receives about one batch of objects, from which the format is detected.
-    pub(super) async fn sample(&mut self) -> Vec<Object> {
-        let (mut sample, mut bytes) = (Vec::new(), 0);
-        while sample.len() < BATCH_KEYS
-            && bytes < BATCH_BYTES
-            && let Some(object) = self.receiver.recv().await
-        {
-            let texts = object.fields.values().filter_map(Value::as_str);
-            bytes += texts.map(str::len).sum::<usize>();
-            sample.push(object);
-        }
-        sample
+    pub(super) fn of_pipe(pipe: impl Read + Send + 'static, keys: SecretKeys) -> Input {
+        let bytes = Bytes::Pipe {
+            copy: SpooledTempFile::new(MEMORY_BYTES),
+            rest: Box::new(pipe),
+        };
+        Input { bytes, keys }
     }
 
-    /// Looks ahead to the end of the present listing; `None` if it has none. No object is consumed.
-    pub(super) async fn peek_listing(&mut self) -> io::Result<Option<Object>> {
-        let (mut file, mut listing) = (None, None);
-        while listing.is_none()
-            && let Some(object) = self.receiver.recv().await
-        {
-            let file = match &mut file {
-                Some(file) => file,
-                None => file.insert(BufWriter::new(tempfile::tempfile()?)),
-            };
-            serde_json::to_writer(&mut *file, &object)?;
-            file.write_all(b"\n")?;
-            listing = Some(object).filter(Object::is_listing);
+    /// Passes each object from the start of the input to `take`, until that returns false.
+    pub(super) fn read(&mut self, take: impl FnMut(Object) -> bool) -> Result<(), Unreadable> {
+        match &mut self.bytes {
+            Bytes::File(file) => file.rewind()?,
+            Bytes::Pipe { copy, .. } => copy.rewind()?,
         }
-        if let Some(file) = file {
-            let mut file = file.into_inner()?;
-            file.rewind()?;
-            self.stored = Some(BufReader::new(file).lines());
-        }
-        Ok(listing)
+        let bytes = BufReader::with_capacity(BUFFER_BYTES, &mut self.bytes);
+        objects::read(self.keys.unlock(bytes)?, take)
     }
+}
 
-    /// Appends the next objects, or none at the end of the input.
-    pub(super) async fn receive(&mut self, objects: &mut Vec<Object>) -> io::Result<()> {
-        match self.stored.as_mut().and_then(Iterator::next) {
-            Some(line) => objects.push(serde_json::from_str(&line?)?),
-            None => {
-                self.stored = None;
-                self.receiver.recv_many(objects, READ_AHEAD).await;
-            }
+impl Read for Bytes {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let (copy, rest) = match self {
+            Bytes::File(file) => return file.read(buffer),
+            Bytes::Pipe { copy, rest } => (copy, rest),
+        };
+        let copied = copy.read(buffer)?;
+        if copied > 0 || buffer.is_empty() {
+            return Ok(copied);
         }
-        Ok(())
+        let length = rest.read(buffer)?;
+        if length == 0 {
+            // A terminal would wait for more input in each pass.
+            *rest = Box::new(io::empty());
+        }
+        copy.write_all(&buffer[..length]).map_err(|error| {
+            io::Error::other(format!(
+                "cannot keep a copy of it in {}: {error}; set TMPDIR, or import a file, which needs no copy",
+                std::env::temp_dir().display()
+            ))
+        })?;
+        Ok(length)
     }
 }

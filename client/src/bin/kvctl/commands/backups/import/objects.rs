@@ -1,29 +1,34 @@
 //! The JSON objects of an input: on lines of their own, in arrays, or in the field `kvs` of a listing. They are
 //! read one at a time, because the input may be larger than memory.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::io::{self, BufReader, Read};
 
 use raftkv_client::command_line::without_mark;
+use raftkv_protocol::MAX_VALUE_BYTES;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use super::bounded::{Measured, Position, Shallow};
+
+/// Maximum number of fields of an object. A record has about ten.
+const MAX_FIELDS: usize = 100;
+
 /// Object of the input.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(super) struct Object {
     /// Line on which the object begins.
     pub(super) line: u64,
     pub(super) within: Within,
-    /// Fields. A listing follows its records, and its `kvs` is null.
+    /// Fields. A listing follows its records, and its `kvs` is null. Other arrays and objects are [`Shallow`].
     pub(super) fields: Map<String, Value>,
     /// True if `version` precedes `value`. etcd writes this order, and raftkv never does.
     pub(super) has_etcd_order: bool,
 }
 
 /// Container of an object.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Within {
     Nothing,
     Array,
@@ -43,37 +48,63 @@ pub(super) enum Unreadable {
 }
 
 /// Passes each object to `take`, until that returns false.
-pub(super) fn read(mut input: impl Read, take: &dyn Fn(Object) -> bool) -> Result<(), Unreadable> {
-    let refused = |reason: &str| Unreadable::Invalid {
+pub(super) fn read(mut input: impl Read, take: impl FnMut(Object) -> bool) -> Result<(), Unreadable> {
+    let mut start = Vec::new();
+    input.by_ref().take(4).read_to_end(&mut start)?;
+    let start = text_start(&start).map_err(|reason| Unreadable::Invalid {
         line: 1,
         reason: reason.to_owned(),
-    };
-    let mut start = Vec::new();
-    input
-        .by_ref()
-        .take(4)
-        .read_to_end(&mut start)
-        .map_err(Unreadable::Io)?;
-    let start = without_mark(&start).map_err(refused)?;
-    if start.contains(&0) {
-        return Err(refused(
-            "it is not text; to read a file written by `kvctl backup`, use `raftkv restore`",
-        ));
-    }
-    let line = &Cell::new(1);
-    let input = BufReader::new(start.chain(input));
-    let mut json = serde_json::Deserializer::from_reader(LineCounter { input, line });
+    })?;
+    let (position, take, is_stopped) = (Position::default(), RefCell::new(take), Cell::new(false));
+    let input = Measured::new(BufReader::new(start.chain(input)), &position);
+    let mut json = serde_json::Deserializer::from_reader(input);
     let objects = Objects {
-        line,
-        take,
+        position: &position,
+        take: &|object| {
+            is_stopped.set(!take.borrow_mut()(object));
+            !is_stopped.get()
+        },
         within: Within::Nothing,
     };
-    loop {
-        match json.end() {
+    let error = loop {
+        let parsed = match json.end() {
             Ok(()) => return Ok(()),
-            Err(error) if error.is_io() => return Err(error.into()),
-            Err(_more_follows) => objects.deserialize(&mut json)?,
+            Err(error) if error.is_io() => Err(error),
+            Err(_more_follows) => objects.deserialize(&mut json),
+        };
+        if let Err(error) = parsed {
+            break error;
         }
+    };
+    match position.oversized_record() {
+        _ if is_stopped.get() => Ok(()),
+        Some(line) => Err(Unreadable::Invalid {
+            line,
+            reason: format!(
+                "it is too large, because no node accepts a value of more than {} MiB; if it is an object around \
+                 the records, select them with jq",
+                MAX_VALUE_BYTES >> 20
+            ),
+        }),
+        None => Err(error.into()),
+    }
+}
+
+/// Returns the first bytes of an input without a byte-order mark, or says what else the input is.
+fn text_start(start: &[u8]) -> Result<&[u8], &'static str> {
+    match without_mark(start)? {
+        [0x1f, 0x8b, ..] => Err("it is compressed; pipe it through `gzip -dc`"),
+        [0x28, 0xb5, 0x2f, 0xfd] => Err("it is compressed; pipe it through `zstd -dc`"),
+        start if start.contains(&0) => {
+            Err("it is not text; to read a file written by `kvctl backup`, use `raftkv restore`")
+        }
+        start => Ok(start),
+    }
+}
+
+impl From<io::Error> for Unreadable {
+    fn from(error: io::Error) -> Unreadable {
+        Unreadable::Io(error)
     }
 }
 
@@ -88,6 +119,8 @@ impl From<serde_json::Error> for Unreadable {
             .replace(&format!(" at line {line} column "), " at column ");
         if reason.starts_with("invalid unicode") {
             reason.push_str("; save the file as UTF-8");
+        } else if error.is_eof() {
+            reason = "the input ends inside it, so its last part is missing".to_owned();
         } else if error.is_syntax() {
             reason.insert_str(0, "invalid JSON, ");
         }
@@ -95,25 +128,10 @@ impl From<serde_json::Error> for Unreadable {
     }
 }
 
-/// Reader that knows the line of the parser, which reads single bytes.
-struct LineCounter<'a, R> {
-    input: R,
-    line: &'a Cell<u64>,
-}
-
-impl<R: Read> Read for LineCounter<'_, R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let length = self.input.read(buffer)?;
-        let ends = buffer[..length].iter().filter(|byte| **byte == b'\n');
-        self.line.set(self.line.get() + ends.count() as u64);
-        Ok(length)
-    }
-}
-
 /// Parser of one JSON value that contains records.
 #[derive(Clone, Copy)]
 struct Objects<'a> {
-    line: &'a Cell<u64>,
+    position: &'a Position,
     take: &'a dyn Fn(Object) -> bool,
     within: Within,
 }
@@ -134,8 +152,20 @@ impl<'de> Visitor<'de> for Objects<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut array: A) -> Result<(), A::Error> {
-        if self.within == Within::Nothing {
+        let is_outermost = self.within == Within::Nothing;
+        if is_outermost {
             self.within = Within::Array;
+        }
+        let line = self.position.begin_record();
+        if array.next_element_seed(self)?.is_none() {
+            // Consul writes an empty listing in this way, which is not an empty input.
+            let listing = Object {
+                line,
+                within: Within::Nothing,
+                fields: Map::from_iter([("kvs".to_owned(), Value::Null)]),
+                has_etcd_order: false,
+            };
+            return if is_outermost { self.pass(listing) } else { Ok(()) };
         }
         while array.next_element_seed(self)?.is_some() {}
         Ok(())
@@ -143,12 +173,17 @@ impl<'de> Visitor<'de> for Objects<'_> {
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<(), A::Error> {
         let mut object = Object {
-            line: self.line.get(),
+            line: self.position.begin_record(),
             within: self.within,
             fields: Map::new(),
             has_etcd_order: false,
         };
         while let Some(name) = map.next_key::<String>()? {
+            if object.has(&name) {
+                return Err(de::Error::custom(format!("the field {name:?} occurs twice")));
+            } else if object.fields.len() == MAX_FIELDS {
+                return Err(de::Error::custom(format!("it has more than {MAX_FIELDS} fields")));
+            }
             object.has_etcd_order |= name == "value" && object.has("version");
             let value = if name == "kvs" && !object.has_key() {
                 self.within = match (object.has("header"), object.has("revision")) {
@@ -159,13 +194,19 @@ impl<'de> Visitor<'de> for Objects<'_> {
                 map.next_value_seed(self)?;
                 Value::Null
             } else {
-                map.next_value()?
+                map.next_value::<Shallow>()?.0
             };
             object.fields.insert(name, value);
         }
+        self.pass(object)
+    }
+}
+
+impl Objects<'_> {
+    fn pass<E: de::Error>(self, object: Object) -> Result<(), E> {
         match (self.take)(object) {
             true => Ok(()),
-            false => Err(de::Error::custom("the import has stopped")),
+            false => Err(E::custom("the import has stopped")),
         }
     }
 }

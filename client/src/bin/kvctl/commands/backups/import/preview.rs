@@ -127,11 +127,6 @@ impl Preview {
         Ok(())
     }
 
-    /// Number of records so far.
-    pub(super) fn records(&self) -> u64 {
-        self.totals.iter().sum()
-    }
-
     /// Formats the totals, which end the output.
     pub(super) fn end(&self, counts: &Counts) -> String {
         let left_out = counts.expired + counts.without_lease;

@@ -28,9 +28,10 @@ pub(super) struct Record {
 impl Record {
     /// Parses a record and removes the fields that it uses.
     pub(super) fn take(fields: &mut Fields, source: Source) -> Result<Record, String> {
-        // These values mean "none".
+        // These values mean "none". Redis writes a ttl of -1.
         fields.retain(|name, value| match name.as_str() {
             "flags" | "lease" if *value == 0 || *value == "0" => false,
+            "ttl" if matches!(number(value), Some(0.0 | -1.0)) => false,
             _ => !value.is_null(),
         });
         let missing = match fields.contains_key("Key") {

@@ -7,7 +7,7 @@ use clap::ValueEnum;
 use serde_json::Value;
 
 use super::objects::{Object, Within, number};
-use crate::commands::backups::export::END;
+use crate::commands::backups::export::{END, START};
 
 /// Store that wrote the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -51,11 +51,11 @@ impl Source {
         sample.iter().all(is_open) && Source::Etcd.is_valid(sample)
     }
 
-    /// Returns the store that has written this end of a listing or export.
-    pub(super) fn declared(end: &Object) -> Option<Source> {
-        match end.has("header") {
+    /// Returns the store that has written this start or end of a listing or export.
+    pub(super) fn declared(mark: &Object) -> Option<Source> {
+        match mark.has("header") {
             true => Some(Source::Etcd),
-            false => (end.has(END) || end.has("revision")).then_some(Source::Raftkv),
+            false => (mark.has(START) || mark.has(END) || mark.has("revision")).then_some(Source::Raftkv),
         }
     }
 

@@ -1,31 +1,34 @@
-use std::cell::RefCell;
+use std::io::Read;
+
+use raftkv_protocol::MAX_VALUE_BYTES;
+use raftkv_tls::encryption::SecretKeys;
 
 use super::record::Record;
 use super::*;
 use crate::output::escape::escaped;
 
-/// Returns the records of an input and all warnings, or the error with its line.
-fn decode(text: &str) -> Result<(Vec<Record>, String), String> {
-    let all = RefCell::new(Vec::new());
-    let take = |object| {
-        all.borrow_mut().push(object);
+/// Returns the records of an input and the decoder at its end, or the error with its line.
+fn read(pipe: impl Read + Send + 'static) -> Result<(Vec<Record>, Decoder), String> {
+    let described = |error| match error {
+        Unreadable::Invalid { line, reason } => format!("{line}: {reason}"),
+        Unreadable::Io(error) => error.to_string(),
+    };
+    let mut input = Input::of_pipe(pipe, SecretKeys::default());
+    let mut decoder = decoder_for(&mut input, None).map_err(described)?;
+    let mut records = Vec::new();
+    let take = |_, record| {
+        records.push(record);
         true
     };
-    objects::read(text.as_bytes(), &take).map_err(|error| format!("{error:?}"))?;
-    let mut decoder = Decoder::new(None, &all.borrow(), None);
-    let mut records = Vec::new();
-    for object in all.take() {
-        let line = object.line;
-        records.extend(
-            decoder
-                .decode(object)
-                .map_err(|reason| format!("{line}: {reason}"))?,
-        );
-    }
-    Ok((
-        records,
-        decoder.notes().into_iter().chain(decoder.gap()).collect(),
-    ))
+    read_records(&mut input, &mut decoder, take).map_err(described)?;
+    Ok((records, decoder))
+}
+
+/// Returns the records of an input and the reasons to refuse it, or the error with its line.
+fn decode(text: &str) -> Result<(Vec<Record>, String), String> {
+    let (records, decoder) = read(io::Cursor::new(text.to_owned()))?;
+    let doubts = [decoder.gap(), decoder.lost_lifetime(), decoder.ambiguity()];
+    Ok((records, doubts.into_iter().flatten().collect()))
 }
 
 /// Splits the lines of a table into input and expectation.
@@ -132,22 +135,75 @@ fn lifetimes_are_read_in_each_spelling() {
 }
 
 #[test]
-fn unused_missing_and_doubtful_data_is_reported() {
+fn missing_and_doubtful_data_is_noticed() {
     let table = r#"
-{"key":"k","value":"v","ttl":-1,"expires":5} -> not used: "expires", "ttl"
-[{"key":"k","flags":42,"value":""}] -> not used: "flags"
+{"key":"k","value":"v","expires":5} -> "expires" at line 1 would be ignored
+{"key":"k","value":"v","TTL":5} -> "TTL"
+{"key":"k","value":"v","ttl":"soon"} -> "ttl"
+{"key":"k","value":"v","lease":"mine"} -> "lease"
 {"key":"k","value":"ZGIx"} -> --format consul
+[{"key":"k","value":"ZGIx"}] -> --format consul
 {"key":"k","flags":0,"value":"8080"} -> --format consul
-{"end":{"keys":2.0}} {"end":{"keys":"0"}} -> 2 records of the export are missing
-{"header":{},"kvs":[],"more":true} -> without a limit
-{"kvs":[],"cursor":"x"} -> without a limit
-{"header":{},"kvs":[{"key":"YQ=="}]} -> 1 records have no value"#;
-    for (text, expected) in cases(table) {
-        let (_, warnings) = decode(text).expect(text);
-        assert!(warnings.contains(expected), "{text}: {warnings}");
+{"start":{}} -> no end line
+{"start":{}} {"key":"k","value":"v"} {"start":{}} {"end":{"keys":0}} -> no end line
+{"key":"k","value":"v"} {"start":{}} {"end":{"keys":1}} -> had 1 key, but the input has only 0
+{"end":{"keys":2.0}} {"end":{"keys":"0"}} -> had 2 keys
+{"header":{},"kvs":[],"more":true} -> by a limit
+{"kvs":[],"cursor":"x"} -> by a limit
+{"header":{},"count":3} -> counts keys, but has none
+{"header":{},"kvs":[{"key":"YQ=="}]} -> --keys-only"#;
+    for (text, expected) in cases(table).chain([(" \n", "empty")]) {
+        let (_, doubts) = decode(text).expect(text);
+        assert!(doubts.contains(expected), "{text}: {doubts}");
     }
-    let export = r#"{"key":"k","value":"ZGIx"} {"end":{"keys":1}}"#;
-    assert_eq!(decode(export).expect("an export").1, "");
+}
+
+#[test]
+fn ordinary_and_complete_inputs_raise_no_doubt() {
+    let inputs = r#"{"key":"k","value":"v","ttl":-1,"comment":{"by":["me"]},"end":"May"}
+{"key":"k","value":""}
+{"key":"k","value":"ZGIx"} {"end":{"keys":1}}
+{"start":{"revision":2,"later":["a/"]}} {"key":"k","value":"ZGIx"} {"end":{"keys":1,"later":1}}
+{"start":{}} {"end":{"keys":0}} {"start":{}} {"key":"k","value":"v"} {"end":{"keys":1}}
+[]
+{"header":{"revision":2}}
+{"header":{},"kvs":[{"key":"YQ=="},{"key":"Yg==","value":"MQ=="}],"count":2}
+{"kvs":[],"cursor":"x"} {"kvs":[],"cursor":null}"#;
+    for text in inputs.lines() {
+        assert_eq!(decode(text).expect(text).1, "", "{text}");
+    }
+}
+
+#[test]
+fn an_export_that_is_cut_at_any_byte_is_noticed() {
+    let export = "{\"start\":{\"revision\":2}}\n{\"key\":\"k\",\"value\":\"v\"}\n{\"end\":{\"keys\":1}}";
+    for length in 0..=export.len() {
+        let is_accepted = decode(&export[..length]).is_ok_and(|(_, doubts)| doubts.is_empty());
+        assert_eq!(is_accepted, length == export.len(), "{length}");
+    }
+}
+
+#[test]
+fn an_endless_record_is_refused_with_its_line() {
+    let start = "{\"key\":\"k\",\"value\":\"v\"}\n{\"key\":\"k\",\n\"value\":\"";
+    let reason = read(start.as_bytes().chain(io::repeat(b'x'))).err();
+    assert!(
+        reason
+            .as_ref()
+            .is_some_and(|reason| reason.starts_with("2: it is too large")),
+        "{reason:?}"
+    );
+}
+
+#[test]
+fn an_escape_sequence_counts_as_one_byte_of_a_record() {
+    let position = bounded::Position::default();
+    let escapes = br#"\u0000\n\\u"#;
+    let fill = io::repeat(b'x').take(bounded::MAX_RECORD_BYTES as u64 - 4);
+    let measure =
+        |input: &mut dyn Read| io::copy(&mut bounded::Measured::new(input, &position), &mut io::sink());
+    assert!(measure(&mut escapes.chain(fill)).expect("it fits") > MAX_VALUE_BYTES as u64);
+    assert!(measure(&mut &b"x"[..]).is_err());
 }
 
 #[test]
@@ -155,7 +211,7 @@ fn errors_name_place_and_cause() {
     let table = r#"
 not JSON -> expected ident at column 2
 [1] -> expected an object
-[{"key":"k","value":"v"} -> EOF
+[{"key":"k","value":"v"} -> ends inside
 {"value":"v"} -> neither key
 {"key":"k"} -> neither value
 {"kvs":[{"key":"name","mod_revision":2,"version":1}]} -> in record 1, it has neither value
@@ -166,7 +222,12 @@ not JSON -> expected ident at column 2
 {"key":"k","value":"v","ttl_seconds":0} -> ttl_seconds
 {"key":"k","value":"v","ttl_seconds":"soon"} -> ttl_seconds
 [{"key":"k","flags":0,"value":"db1"}] -> --format raftkv
-[{"key":"k","flags":0,"value":""}] {"key":"l","value":"true"} -> mixes
+[{"key":"k","flags":0,"value":""}] {"key":"l","value":"true"} -> another format
+{"header":"Welcome"} -> neither key
+{"header":{},"deleted":2} -> neither key
+{"header":{},"deleted":1,"prev_kvs":[{"key":"YQ==","value":"MQ=="}]} -> "prev_kvs" holds the records
+{"items":[{"key":"k","value":"v"}]} -> "items" holds the records
+{"key":"a","value":"1","key":"b","value":"2"} -> "key" occurs twice
 {"kvs":[],"error":"no leader","code":"no_leader"} -> no leader"#;
     let others = [
         ("\u{1}\0\0\0", "raftkv restore"),
@@ -176,4 +237,9 @@ not JSON -> expected ident at column 2
         let reason = decode(text).expect_err(text);
         assert!(reason.contains(expected), "{text}: {reason}");
     }
+    let of_gzip = read(&b"\x1f\x8b\x08\0"[..]).err();
+    assert_eq!(
+        of_gzip.as_deref(),
+        Some("1: it is compressed; pipe it through `gzip -dc`")
+    );
 }

@@ -7,8 +7,10 @@ use bytes::Bytes;
 use raftkv_client::{Branch, Check, Client, Error, OpResult, Operation, Transaction};
 
 use super::Import;
+use super::error::refused;
 use super::preview::{Preview, compare};
 use super::record::Record;
+use super::survey::Survey;
 use crate::connection::lease_times::LeaseTimes;
 use crate::outcome::Trouble;
 use crate::output::{Format, Reader};
@@ -33,7 +35,6 @@ pub(super) struct Writer<'a> {
     flags: &'a Import,
     client: Client,
     leases: LeaseTimes,
-    batch: Batch,
     pub(super) counts: Counts,
     /// Present in a dry run.
     pub(super) preview: Option<Preview>,
@@ -45,25 +46,37 @@ impl Writer<'_> {
             flags,
             leases: LeaseTimes::new(&client),
             client,
-            batch: Batch::default(),
             counts: Counts::default(),
             preview: flags.dry_run.then(|| Preview::new(format)),
         }
     }
 
-    /// Adds a record to the batch, after sending a batch that is full.
-    pub(super) async fn push(&mut self, line: u64, record: Record) -> Result<(), Trouble> {
-        if !self.batch.takes(&record.key) {
-            self.send().await?;
+    /// Fails if the cluster would refuse a record for its size, or lacks a lease.
+    pub(super) async fn check(&mut self, survey: &Survey) -> Result<(), Trouble> {
+        if let Some(sizes) = self.client.node_info().await?.sizes {
+            for (name, longest, limit) in [
+                ("key", survey.key, sizes.key_bytes),
+                ("value", survey.value, sizes.value_bytes),
+            ] {
+                if longest.bytes > limit {
+                    return Err(refused(format!(
+                        "the {name} at line {} has {} bytes, but this cluster accepts only {limit}",
+                        longest.line, longest.bytes
+                    )));
+                }
+            }
         }
-        if self.batch.records.is_empty() {
-            self.batch.line = line;
+        if self.flags.ignore_leases || self.flags.skip_missing_leases {
+            return Ok(());
         }
-        let kept = self.with_lifetime(record).await;
-        if let Some(record) = kept.map_err(|source| self.stopped(self.batch.line, source))? {
-            self.batch.bytes += record.key.len() + record.value.len();
-            self.batch.keys.insert(record.key.clone());
-            self.batch.records.push(record);
+        for (&lease, line) in &survey.leases {
+            if self.leases.remaining(lease).await?.is_none() {
+                return Err(refused(format!(
+                    "the key at line {line} needs the lease {lease}, which this cluster does not have, or you may not \
+                     use; --skip-missing-leases leaves out such keys, and --ignore-leases makes the keys of all leases \
+                     permanent"
+                )));
+            }
         }
         Ok(())
     }
@@ -100,26 +113,25 @@ impl Writer<'_> {
         }
     }
 
-    /// Number of records that were sent.
-    pub(super) fn progress(&self) -> u64 {
-        self.counts.imported + self.counts.skipped + self.preview.as_ref().map_or(0, Preview::records)
-    }
-
-    /// Sends the batch. A dry run only compares it.
-    pub(super) async fn send(&mut self) -> Result<(), Trouble> {
-        let batch = std::mem::take(&mut self.batch);
+    /// Sends a batch. A dry run only compares it.
+    pub(super) async fn send(&mut self, batch: Batch) -> Result<(), Trouble> {
+        let mut records = Vec::new();
+        for record in batch.records {
+            let kept = self.with_lifetime(record).await;
+            records.extend(kept.map_err(|source| self.stopped(batch.line, source))?);
+        }
         let is_unread = self
             .preview
             .as_ref()
             .is_some_and(|preview| preview.reader == Reader::Gone);
-        if batch.records.is_empty() || is_unread {
+        if records.is_empty() || is_unread {
             return Ok(());
         }
         if let Some(preview) = &mut self.preview {
-            let changes = compare(&self.client, &batch.records, self.flags.if_absent).await?;
-            return preview.print(&batch.records, changes);
+            let changes = compare(&self.client, &records, self.flags.if_absent).await?;
+            return preview.print(&records, changes);
         }
-        let puts = batch.records.into_iter().map(|record| self.put(record));
+        let puts = records.into_iter().map(|record| self.put(record));
         let done = self.client.transact(Transaction::new().then(puts)).await;
         for result in done.map_err(|source| self.stopped(batch.line, source))?.results {
             match result {
@@ -144,7 +156,7 @@ impl Writer<'_> {
 
 /// Records that are sent together in one transaction.
 #[derive(Default)]
-struct Batch {
+pub(super) struct Batch {
     /// Number of the first line of the batch.
     line: u64,
     keys: BTreeSet<Bytes>,
@@ -153,6 +165,22 @@ struct Batch {
 }
 
 impl Batch {
+    /// Adds a record. If the batch has no room for it, the batch begins anew, and its records are returned.
+    pub(super) fn push(&mut self, line: u64, record: Record) -> Option<Batch> {
+        let full = (!self.takes(&record.key)).then(|| std::mem::take(self));
+        if self.records.is_empty() {
+            self.line = line;
+        }
+        self.bytes += record.key.len() + record.value.len();
+        self.keys.insert(record.key.clone());
+        self.records.push(record);
+        full
+    }
+
+    pub(super) fn records(&self) -> u64 {
+        self.records.len() as u64
+    }
+
     /// Reports whether the batch has room for this key. A transaction can put each key only once.
     fn takes(&self, key: &Bytes) -> bool {
         self.records.len() < BATCH_KEYS && self.bytes < BATCH_BYTES && !self.keys.contains(key)
