@@ -31,13 +31,14 @@ export default () => {
     await node.set('folder/ttl', '\ufeffé\r\n', { ttl_seconds: 36_000 });
     await node.set('folder0', 'outside');
     const listing = async () => (await node.call('GET', '/v1/kv?prefix=folder&with_ttl')).kvs.map(record =>
-      [record.key, record.key_base64, record.value, record.value_base64, Math.round(record.remaining_seconds / 3600)]);
-    const before = await listing();
+      [record.key, record.key_base64, record.value, record.value_base64,
+        record.lease ?? Math.round(record.remaining_seconds / 3600)]);
     await node.lock('folder/lock', 'owner');
+    const before = await listing();
     const ui = await open(test, node, 'keys?prefix=folder/');
     await ui.click('Export folder');
     const [download] = await Promise.all([ui.page.waitForEvent('download'), ui.confirm('Export')]);
-    await ui.sees(/Exported 5 keys of revision \d+\. Left out 1 key of leases/);
+    await ui.sees(/Exported 6 keys of revision \d+/);
     assert.match(download.suggestedFilename(), /^folder-\d+\.jsonl$/);
 
     await ui.click('Delete folder');

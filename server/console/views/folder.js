@@ -10,25 +10,26 @@ const PAGE_KEYS = 10_000;
 const subject = prefix => h('p', prefix ? ['All keys that begin with ', keyText(prefix)] : 'All keys');
 
 /** A line as `kvctl export` writes it. Fields without a value are left out. */
-function line({ key, key_base64, value, value_base64, remaining_seconds }) {
-  return `${JSON.stringify({ key, key_base64, value, value_base64, ttl_seconds: remaining_seconds })}\n`;
+function line({ key, key_base64, value, value_base64, remaining_seconds, lease }) {
+  const lifetime = lease ? { lease } : { ttl_seconds: remaining_seconds };
+  return `${JSON.stringify({ key, key_base64, value, value_base64, ...lifetime })}\n`;
 }
 
 /** Reads all pages at one revision. Returns null if the dialog was closed meanwhile. */
 async function readExport(prefix, progress) {
   const parts = [];
-  let [keys, leased, page] = [0, 0, {}];
+  let [keys, page] = [0, {}];
   do {
     page = await get('v1/kv', { prefix, with_ttl: true, limit: PAGE_KEYS, cursor: page.cursor });
     if (!progress.isConnected) return null;
-    const kept = page.kvs.filter(record => !record.lease && record.remaining_seconds !== 0);
+    const kept = page.kvs.filter(record => record.lease || record.remaining_seconds !== 0);
     parts.push(new Blob(kept.map(line)));
     keys += kept.length;
-    leased += page.kvs.filter(record => record.lease).length;
     fill(progress, `${count(keys, 'key')} so far…`);
   } while (page.cursor);
   const { revision } = page;
-  return { file: new Blob([...parts, `${JSON.stringify({ end: { keys, revision } })}\n`]), keys, leased, revision };
+  const [start, end] = [{ start: { revision } }, { end: { keys, revision } }].map(mark => `${JSON.stringify(mark)}\n`);
+  return { file: new Blob([start, ...parts, end]), keys, revision };
 }
 
 export function exportFolder(prefix) {
@@ -37,8 +38,7 @@ export function exportFolder(prefix) {
     heading: 'Export folder',
     content: [
       subject(prefix),
-      h('p', 'The file has the keys of one revision, except those of leases. To restore them, run ',
-        command('kvctl import FILE')),
+      h('p', 'The file has the keys of one revision. To restore them, run ', command('kvctl import FILE')),
       progress,
     ],
     action: 'Export',
@@ -47,8 +47,7 @@ export function exportFolder(prefix) {
       if (!result) return;
       const name = showKey(prefix).match(/[\p{L}\p{N}]+/gu)?.join('-').slice(0, 60) ?? 'raftkv';
       download(result.file, `${name}-${result.revision}.jsonl`);
-      announce(`Exported ${count(result.keys, 'key')} of revision ${result.revision}.` +
-        (result.leased ? ` Left out ${count(result.leased, 'key')} of leases.` : ''));
+      announce(`Exported ${count(result.keys, 'key')} of revision ${result.revision}.`);
     },
   });
 }
