@@ -112,7 +112,7 @@ fn import_decodes_the_dumps_of_consul_and_etcd() {
     let of_api = kvctl.run_with_input(&["import"], br#"[{"Key":"a","Flags":0,"Value":"dGVzdA=="}]"#);
     assert_says(&of_api, 2, "consul kv export");
     let incomplete = kvctl.run_with_input(&["import", "--require-complete"], br#"{"end":{"keys":2}}"#);
-    assert_says(&incomplete, 2, "2 records of the export are missing");
+    assert_says(&incomplete, 2, "had 2 keys, but the input has only 0");
 }
 
 #[test]
@@ -124,7 +124,12 @@ fn import_makes_no_temporary_key_permanent() {
         {"key":"c","value":"v","lease":"ff"}
         {"key":"d","value":"v","lease":"ee"}
         {"key":"e","value":"v","remaining_seconds":0}"#;
-    let imported = kvctl.run_with_input(&["import"], input);
+    assert_says(
+        &kvctl.run_with_input(&["import"], input),
+        2,
+        "line 4 needs the lease",
+    );
+    let imported = kvctl.run_with_input(&["import", "--skip-missing-leases"], input);
     assert_eq!(ok(run(&kvctl, "ls")), "a\nb\nc\n");
     assert_says(&imported, 0, "left out 1 key whose lease");
     let listed: Value = serde_json::from_str(&ok(run(&kvctl, "get a b c --with-ttl -o json"))).expect("JSON");
@@ -138,7 +143,7 @@ fn import_makes_no_temporary_key_permanent() {
 }
 
 #[test]
-fn a_range_with_an_empty_start_asks_on_a_terminal_and_warns_elsewhere() {
+fn a_range_with_an_empty_start_asks_on_a_terminal_and_is_refused_elsewhere() {
     let (cluster, kvctl) = start();
     for command in [
         r#""$KVCTL" delete --from "" --to u"#,
@@ -149,7 +154,7 @@ fn a_range_with_an_empty_start_asks_on_a_terminal_and_warns_elsewhere() {
             ("", "\n", "nothing was changed", "k\n"),
             ("", "y\n", "[y/N]", ""),
             (" --all", "", "revision", ""),
-            (" 2>&1 | cat", "", "warning", ""),
+            (" 2>&1 | cat", "", "add --all", "k\n"),
         ] {
             ok(run(&kvctl, "set k v"));
             let screen = on_terminal(&cluster, &format!("{command}{end}"), typed);
@@ -222,11 +227,17 @@ fn a_large_sum_is_also_a_string() {
 }
 
 #[test]
-fn txn_reads_lines_that_end_with_cr_and_reports_single_quotes() {
+fn txn_reads_lines_that_end_with_cr_and_refuses_the_syntax_of_other_programs() {
     let (_cluster, kvctl) = start();
-    let done = kvctl.run_with_input(&["txn"], b"put a 1 # first\rput b 'x'\r");
+    ok(kvctl.run_with_input(&["txn"], b"put a 1 # first\rput b \"'x'\"\r"));
+    for (text, message) in [
+        ("put a 2\nput b 'y'", "line 2, column 1: single quotes"),
+        ("\nput a 2\n\nput b 2\n\n", "etcdctl"),
+        ("\nput a --ignore-value\n\n\n", "etcdctl"),
+    ] {
+        assert_says(&kvctl.run_with_input(&["txn"], text.as_bytes()), 2, message);
+    }
     assert_eq!(ok(run(&kvctl, "get a b")), "a\t1\nb\t'x'\n");
-    assert_says(&done, 0, "line 2: single quotes");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! `kvctl txn`
 
+mod etcdctl;
 mod grammar;
 mod tokens;
 
@@ -12,6 +13,7 @@ use raftkv_client::{KeyValue, OpResult, Revision, Shape, TxnResult};
 use serde_json::{Map, Value, json};
 
 use self::grammar::Doubt;
+use self::tokens::SyntaxError;
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::input::guard::Guard;
@@ -46,7 +48,8 @@ TARGET is KEY, prefix PREFIX, or range FROM TO (without TO). RELATION is one of 
 Values are compared as bytes, not as numbers: 10 is less than 9. previous also prints the old record.
 
 Keys and values are words, or in double quotes: \"two words\", with \\n \\t \\r \\0 \\\\ \\\" and \\xNN for a byte. A quoted word \
-is never a keyword such as prefix or range. # begins a comment.
+is never a keyword such as prefix or range. A word that begins with ' or -- needs the quotes. # begins a comment. \
+The syntax of etcdctl txn is different, and is refused.
 
   if
     absent seat/12
@@ -76,9 +79,11 @@ pub(crate) struct Txn {
 impl Txn {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let text = self.read_text()?;
-        let parsed = grammar::parse(without_mark(&text).map_err(Trouble::Encoding)?)?;
+        let text = without_mark(&text).map_err(Trouble::Encoding)?;
+        etcdctl::refuse(text)?;
+        let parsed = grammar::parse(text)?;
         let transaction = self.guard.put_on(parsed.transaction)?;
-        parsed.doubts.iter().try_for_each(|doubt| self.report(doubt))?;
+        parsed.doubts.iter().try_for_each(|doubt| self.refuse(doubt))?;
         let done = options.client()?.transact(transaction).await?;
         let shapes = match done.succeeded() {
             true => &parsed.then,
@@ -91,14 +96,13 @@ impl Txn {
         }
     }
 
-    fn report(&self, doubt: &Doubt) -> Result<(), Trouble> {
+    fn refuse(&self, doubt: &Doubt) -> Result<(), Trouble> {
         match doubt {
-            Doubt::SingleQuotes { line } => {
-                eprintln!(
-                    "kvctl: warning: line {line}: single quotes are part of the word; use double quotes"
-                );
-                Ok(())
-            }
+            Doubt::SingleQuotes { line } => Err(Trouble::from(SyntaxError {
+                line: *line,
+                column: 1,
+                message: "single quotes would be part of the word; use double quotes".to_owned(),
+            })),
             Doubt::WideDelete { .. } if self.all => Ok(()),
             Doubt::WideDelete { line, span } => {
                 confirm::wide_write(&format!("line {line} deletes {}", keys_up_to(span)))
