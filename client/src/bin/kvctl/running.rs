@@ -1,7 +1,6 @@
 //! Running the commands of `kvctl lock` and `kvctl watch`.
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal};
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -16,6 +15,8 @@ use crate::output;
 use crate::running::signals::{Asked, Signals};
 
 pub(crate) mod signals;
+#[cfg(unix)]
+mod terminal;
 #[cfg(unix)]
 mod watchdog;
 
@@ -57,19 +58,22 @@ pub(crate) async fn run_while_held(
     let mut running = Running::start(command)?;
     #[cfg(unix)]
     if let (Some(watchdog), Some(pid)) = (&mut watchdog, running.pid) {
-        watchdog.watch(pid, running.has_group);
+        watchdog.watch(pid);
     }
     let mut is_stopped = false;
     loop {
         tokio::select! {
-            ended = running.child.wait() => {
-                if is_stopped {
-                    // A shell ends before its children, which would work on beside the next holder.
+            // A suspended command is not continued if the lock was lost meanwhile.
+            biased;
+            () = guard.lost_within(notice) => break,
+            ended = running.wait() => {
+                let status = ended?;
+                if is_stopped || status.code().is_none() {
+                    // A signal ends a shell before its children, which would work on beside the next holder.
                     running.pass_on(Asked::Kill);
                 }
-                return ended.map(End::Exited).map_err(Trouble::Runtime);
+                return Ok(End::Exited(status));
             }
-            () = guard.lost_within(notice) => break,
             asked = signals.next() => {
                 is_stopped = true;
                 running.pass_on(asked);
@@ -87,23 +91,20 @@ pub(crate) async fn run_while_held(
     Ok(End::LockLost)
 }
 
-/// Command that was started. It is killed when this value is dropped.
+/// Command that was started, in a process group of its own, so that signals reach its children too. It is killed
+/// when this value is dropped.
 pub(crate) struct Running {
     pub(crate) child: Child,
-    /// True if the command has its own process group, so that signals reach its children too. It has
-    /// none if standard input is a terminal, because it could not read from the terminal then.
-    has_group: bool,
     pid: Option<u32>,
+    #[cfg(unix)]
+    terminal: Option<terminal::Terminal>,
 }
 
 impl Running {
     pub(crate) fn start(mut command: Command) -> Result<Running, Trouble> {
-        let has_group = !io::stdin().is_terminal();
         command.kill_on_drop(true);
         #[cfg(unix)]
-        if has_group {
-            command.process_group(0);
-        }
+        command.process_group(0);
         let child = command.spawn().map_err(|source| Trouble::Command {
             command: command.as_std().get_program().to_owned(),
             source,
@@ -111,13 +112,30 @@ impl Running {
         let pid = child.id();
         Ok(Running {
             child,
-            has_group,
             pid,
+            #[cfg(unix)]
+            terminal: signals::group(pid)
+                .map_or(Ok(None), terminal::Terminal::share_with)
+                .map_err(Trouble::Runtime)?,
         })
     }
 
-    /// Sends a signal to the command. It has no effect if the command has just ended.
+    /// Waits for the end of the command, and shares the terminal with it meanwhile.
+    pub(crate) async fn wait(&mut self) -> Result<ExitStatus, Trouble> {
+        #[cfg(unix)]
+        if let Some(terminal) = &mut self.terminal {
+            let status = tokio::select! {
+                ended = self.child.wait() => ended.map_err(Trouble::Runtime)?,
+                never = terminal.follow() => match never {},
+            };
+            terminal.pass_back(status);
+            return Ok(status);
+        }
+        self.child.wait().await.map_err(Trouble::Runtime)
+    }
+
+    /// Sends a signal to the command and its children. It has no effect if they have just ended.
     pub(crate) fn pass_on(&mut self, asked: Asked) {
-        signals::send(self.pid, self.has_group, asked, &mut self.child);
+        signals::send(self.pid, asked, &mut self.child);
     }
 }

@@ -1,6 +1,8 @@
 //! Locks, semaphores and elections of the client library with whole servers.
 
 mod kvctl;
+#[cfg(target_os = "linux")]
+mod terminal;
 
 use std::num::NonZeroUsize;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -36,11 +36,11 @@ pub(crate) async fn interrupt() -> io::Result<()> {
 }
 
 #[cfg(unix)]
-pub(crate) use unix::{Signals, end_like_any_process, send};
+pub(crate) use unix::{Signals, end_like_any_process, group, send};
 
 #[cfg(unix)]
 mod unix {
-    use rustix::process::{Pid, Signal, kill_process, kill_process_group};
+    use rustix::process::{Pid, Signal, kill_process_group};
     use tokio::signal::unix::{self, SignalKind};
 
     use super::{Asked, AtomicBool, Child, HANDLES_INTERRUPT, Ordering, io};
@@ -103,25 +103,23 @@ mod unix {
         }
     }
 
-    /// Sends a signal to a child process and its group, unless the child was already waited for.
-    pub(crate) fn send(pid: Option<u32>, has_group: bool, asked: Asked, child: &mut Child) {
+    /// Returns the process group that a child with this id leads.
+    pub(crate) fn group(pid: Option<u32>) -> Option<Pid> {
+        Pid::from_raw(pid?.cast_signed())
+    }
+
+    /// Sends a signal to the group of a child process.
+    pub(crate) fn send(pid: Option<u32>, asked: Asked, _child: &mut Child) {
         let signal = match asked {
             Asked::Interrupt => Signal::INT,
             Asked::HangUp => Signal::HUP,
             Asked::Terminate => Signal::TERM,
             Asked::Kill => Signal::KILL,
         };
-        let Some(pid) = pid.and_then(|pid| Pid::from_raw(pid.cast_signed())) else {
-            return;
-        };
-        // A process that has ended already needs no signal.
-        let _ = match has_group {
-            true => kill_process_group(pid, signal),
-            // The terminal sends an interrupt to the whole group.
-            false if asked == Asked::Interrupt => Ok(()),
-            false if child.id().is_some() => kill_process(pid, signal),
-            false => Ok(()),
-        };
+        if let Some(group) = group(pid) {
+            // A group that has ended already needs no signal.
+            let _ = kill_process_group(group, signal);
+        }
     }
 }
 
@@ -148,7 +146,7 @@ mod elsewhere {
         }
     }
 
-    pub(crate) fn send(_pid: Option<u32>, _has_group: bool, _asked: Asked, child: &mut Child) {
+    pub(crate) fn send(_pid: Option<u32>, _asked: Asked, child: &mut Child) {
         let _ = child.start_kill();
     }
 }

@@ -31,9 +31,9 @@ impl Watchdog {
         started.inspect_err(warn).ok().map(Watchdog)
     }
 
-    /// Names the process that is to be killed, alone or with its group.
-    pub(super) fn watch(&mut self, pid: u32, has_group: bool) {
-        let line = format!("{}{pid}\n", if has_group { "-" } else { "" });
+    /// Names the process whose group is to be killed.
+    pub(super) fn watch(&mut self, pid: u32) {
+        let line = format!("-{pid}\n");
         let input = self.0.stdin.as_mut().expect("standard input is a pipe");
         if let Err(error) = input.write_all(line.as_bytes()) {
             warn(&error);

@@ -29,8 +29,9 @@ const NOTICE_PART: u32 = 4;
 ///
 /// If the lock can not be renewed in time, the command receives SIGTERM, and is killed before another client
 /// can get the lock. If the lock's lease is revoked or kvctl itself is killed, the command is killed at once.
-/// Interrupts and SIGTERM are passed on to the command. All these signals reach its children too, unless
-/// standard input is a terminal or they leave its process group. kvctl prints nothing of its own on standard output.
+/// Interrupts and SIGTERM are passed on to the command. All these signals reach its children too, unless they
+/// leave its process group. Ctrl-Z suspends the command and kvctl, and the lock expires after --ttl then. kvctl
+/// prints nothing of its own on standard output.
 ///
 /// Example: kvctl lock nightly -- ./report.sh --all
 #[derive(Args, Debug)]
