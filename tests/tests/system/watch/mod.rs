@@ -2,6 +2,7 @@
 
 mod faults;
 mod http;
+mod kvctl;
 
 use std::time::Duration;
 

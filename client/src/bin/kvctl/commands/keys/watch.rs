@@ -1,12 +1,15 @@
 //! `kvctl watch`
 
+mod changes;
 mod handler;
+mod items;
 
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args};
 use raftkv_client::{KeySpan, Revision, WatchItem};
 
+use self::items::Items;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::{self, Printed, Reader};
@@ -21,6 +24,9 @@ use crate::running::signals;
 /// With a command after --, nothing is printed. The command runs once for each change, in order, with the value
 /// on standard input and the variables RAFTKV_WATCH_EVENT (put or delete), RAFTKV_WATCH_KEY (escaped if it
 /// contains a zero byte) and RAFTKV_WATCH_REVISION. The watch continues if the command fails.
+///
+/// If history no longer has the changes that the watch has missed, it fails, or with --snapshot starts again
+/// with the current state. A command then runs for each key that was changed or deleted meanwhile.
 ///
 /// Example: kvctl watch --prefix config/ --snapshot
 #[derive(Args, Debug)]
@@ -52,10 +58,10 @@ impl Watch {
         if let Some(revision) = self.from_revision {
             watch = watch.from_revision(Revision(revision));
         }
-        if self.snapshot {
-            watch = watch.from_snapshot();
-        }
-        let mut watch = watch.stream();
+        let mut watch = match self.snapshot {
+            true => Items::from_snapshot(watch),
+            false => Items::of_changes(watch),
+        };
         if !command.is_empty() {
             return handler::run(watch, command, options).await;
         }

@@ -4,9 +4,10 @@ use std::ffi::OsString;
 use std::process::Stdio;
 
 use bytes::Bytes;
-use raftkv_client::{Watch, WatchEvent, WatchItem};
 use tokio::io::AsyncWriteExt;
 
+use super::changes::{Change, Changes};
+use super::items::Items;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output;
@@ -16,25 +17,22 @@ use crate::running::{self, Running};
 
 /// Runs the command for one change after the other. A signal is passed on to the command, and ends the watch
 /// when the command has ended.
-pub(super) async fn run(mut watch: Watch, line: &[OsString], options: &Options) -> Result<Outcome, Trouble> {
+pub(super) async fn run(mut watch: Items, line: &[OsString], options: &Options) -> Result<Outcome, Trouble> {
     let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
+    let (mut changes, mut waiting) = (Changes::default(), Vec::new().into_iter());
     let mut is_stopping = false;
     while !is_stopping {
-        let item = tokio::select! {
-            biased;
-            _ = signals.next() => break,
-            item = watch.next() => item.transpose()?,
+        let Some(Change { key, revision, value }) = waiting.next() else {
+            let item = tokio::select! {
+                biased;
+                _ = signals.next() => break,
+                item = watch.next() => item.transpose()?,
+            };
+            let Some(item) = item else { break };
+            waiting = changes.of(item).into_iter();
+            continue;
         };
-        let (event, key, revision, value) = match item {
-            Some(WatchItem::Current(kv) | WatchItem::Change(WatchEvent::Put { kv, .. })) => {
-                ("put", kv.key, kv.record.mod_revision, kv.record.value)
-            }
-            Some(WatchItem::Change(WatchEvent::Delete { key, revision, .. })) => {
-                ("delete", key, revision, Bytes::new())
-            }
-            Some(_) => continue,
-            None => break,
-        };
+        let event = if value.is_some() { "put" } else { "delete" };
         let mut command = running::command(line, options);
         command
             .env("RAFTKV_WATCH_EVENT", event)
@@ -44,10 +42,10 @@ pub(super) async fn run(mut watch: Watch, line: &[OsString], options: &Options) 
         let mut running = Running::start(command)?;
         let mut input = running.child.stdin.take().expect("standard input is a pipe");
         // The command need not read its input, so the result of the write is ignored.
-        let writing = tokio::spawn(async move { input.write_all(&value).await });
+        let writing = tokio::spawn(async move { input.write_all(&value.unwrap_or_default()).await });
         let status = loop {
             tokio::select! {
-                ended = running.child.wait() => break ended.map_err(Trouble::Runtime)?,
+                ended = running.wait() => break ended?,
                 asked = signals.next() => {
                     running.pass_on(asked);
                     is_stopping = true;
