@@ -98,6 +98,9 @@ pub(crate) struct Arguments {
     /// Length of each key, in bytes
     #[arg(long, default_value_t = 16)]
     key_bytes: usize,
+    /// Allow keys that are too short for the prefix kvbench/. They may overwrite other keys, and clean leaves them
+    #[arg(long)]
+    force: bool,
     /// Length of each value, in bytes
     #[arg(long, default_value_t = 256)]
     value_bytes: usize,
@@ -247,11 +250,12 @@ impl Arguments {
             let message = format!("{keys} keys need --key-bytes of at least {digits}, not {given}");
             return Err(Trouble::Usage(message));
         }
-        if self.key_bytes < digits + KEY_PREFIX.len() {
-            let least = digits + KEY_PREFIX.len();
-            eprintln!(
-                "kvbench: warning: keys shorter than {least} bytes have no kvbench/ prefix and may overwrite other keys"
-            );
+        let least = digits + KEY_PREFIX.len();
+        if self.key_bytes < least && !self.force {
+            return Err(Trouble::Usage(format!(
+                "keys shorter than {least} bytes have no {KEY_PREFIX} prefix, and may overwrite other keys: raise \
+                 --key-bytes, or add --force"
+            )));
         }
         if self.value_bytes < STAMP_BYTES {
             let message = format!(
@@ -355,7 +359,8 @@ mod tests {
     #[test]
     fn keys_that_do_not_fit_and_ratios_beyond_one_are_refused() {
         for line in [
-            &["put", "--keys", "1001", "--key-bytes", "3"][..],
+            &["put", "--keys", "1001", "--key-bytes", "3", "--force"][..],
+            &["put", "--keys", "1000", "--key-bytes", "10"],
             &["put", "--value-bytes", "7"],
             &["mixed", "--read-ratio", "1.1"],
             &["get", "--target", "http", "--consistency", "stale"],
@@ -367,7 +372,8 @@ mod tests {
         ] {
             assert!(matches!(settings(line), Err(Trouble::Usage(_))), "{line:?}");
         }
-        assert!(settings(&["put", "--keys", "1000", "--key-bytes", "3"]).is_ok());
+        assert!(settings(&["put", "--keys", "1000", "--key-bytes", "3", "--force"]).is_ok());
+        assert!(settings(&["put", "--keys", "1000", "--key-bytes", "11"]).is_ok());
         assert!(settings(&["lease", "--target", "http"]).is_ok());
         #[cfg(feature = "redis")]
         assert!(settings(&["lease", "--target", "redis"]).is_err());

@@ -19,6 +19,7 @@ use raftkv_protocol::{
 use tokio::task::spawn_local;
 
 use crate::cpu::cpu_of;
+use crate::load::KEY_PREFIX;
 use crate::recorder::{Latencies, latencies, percentile_us, record};
 use crate::trouble::Trouble;
 
@@ -30,6 +31,9 @@ const CREDIT_BYTES: u32 = 1 << 20;
 
 /// Maximum number of watches per connection that are requested but not started.
 const ASKED_AT_ONCE: u32 = 1000;
+
+/// Folder of the watched keys, below [`KEY_PREFIX`].
+const WATCHED: &str = "watched/";
 
 /// Flags of `kvbench watch`.
 #[derive(Args, Debug)]
@@ -171,7 +175,7 @@ async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) -> Result<(), T
 }
 
 fn key(number: u64) -> String {
-    format!("watched/{number:08}")
+    format!("{KEY_PREFIX}{WATCHED}{number:08}")
 }
 
 /// Opens the connections and distributes the watches over them.
@@ -210,7 +214,7 @@ async fn follow(
     loop {
         while asked < numbers.len() && asked - begun < ASKED_AT_ONCE as usize {
             let span = match spans {
-                Spans::Same => KeySpan::prefix(b"watched/"),
+                Spans::Same => KeySpan::prefix(format!("{KEY_PREFIX}{WATCHED}").as_bytes()),
                 Spans::Distinct => KeySpan::one(key(numbers[asked].into()).as_bytes()),
             };
             let request = Request::Watch(WatchRequest {
