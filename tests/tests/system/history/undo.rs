@@ -103,6 +103,8 @@ fn no_key_is_taken_from_a_lease() {
             json!(["leased", "leased", "leased"])
         );
     }
+    let skipped = shell(&cluster, &format!("kvctl undo a --to {to} --apply"));
+    assert_eq!(skipped.code, Some(4), "{skipped:?}");
     assert_eq!(read(&cluster, 0, "/status")["revision"], last);
 }
 
@@ -229,7 +231,7 @@ fn a_forced_preview_shows_the_current_value_and_printed_commands_work() {
 }
 
 #[test]
-fn an_undo_of_all_keys_asks_on_a_terminal_and_warns_elsewhere() {
+fn an_undo_of_all_keys_asks_on_a_terminal_and_is_refused_elsewhere() {
     let cluster = start_nodes(1);
     let undo = "kvctl undo --prefix \"$UNSET\" --to 1 --apply";
     let on_terminal = |flag| format!("script -qec 'stty cols 200 rows 24; {undo} {flag}' /dev/null");
@@ -237,7 +239,7 @@ fn an_undo_of_all_keys_asks_on_a_terminal_and_warns_elsewhere() {
         (on_terminal(""), "n\n", true, 200),
         (on_terminal(""), "y\n", true, 404),
         (on_terminal("--all"), "", false, 404),
-        (undo.to_owned(), "", true, 404),
+        (undo.to_owned(), "", true, 200),
     ] {
         cluster.set(0, "k", "v");
         let printed = shell_with_input(&cluster, &line, input);
@@ -248,22 +250,20 @@ fn an_undo_of_all_keys_asks_on_a_terminal_and_warns_elsewhere() {
             is_named,
             "{screen}"
         );
-        assert_eq!(
-            screen.contains("1/1 keys"),
-            line != undo && status == 404,
-            "progress: {screen}"
-        );
+        assert_eq!(screen.contains("1/1 keys"), status == 404, "progress: {screen}");
     }
 }
 
 #[test]
-fn a_time_beyond_history_shortens_a_diff_and_refuses_an_undo() {
+fn a_time_beyond_history_refuses_an_undo_and_a_diff_that_is_not_forced() {
     let cluster = start_nodes(1);
     cluster.set(0, "k", "1");
     compact(&cluster);
     cluster.set(0, "k", "2");
     for keys in ["k", "-p ''"] {
-        let diff = shell(&cluster, &format!("kvctl diff {keys} --ago 10m"));
+        let refused = shell(&cluster, &format!("kvctl diff {keys} --ago 10m"));
+        assert_eq!((refused.code, &*refused.stdout), (Some(2), ""), "{refused:?}");
+        let diff = shell(&cluster, &format!("kvctl diff {keys} --ago 10m --force"));
         assert!(
             diff.stderr.contains("starts at the oldest revision, 3"),
             "{diff:?}"

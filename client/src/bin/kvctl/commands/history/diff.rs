@@ -11,6 +11,7 @@ use serde_json::json;
 use super::format::{self, Report};
 use super::values;
 use crate::connection::Options;
+use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, Reader};
@@ -21,8 +22,8 @@ const OLDEST_ATTEMPTS: usize = 3;
 /// Show the keys that differ between two revisions
 ///
 /// Prints each key that was created, changed or deleted, with the revision, time (UTC) and author of its last
-/// change, and the lines that were removed (-) and added (+). If --ago is longer than history, the diff starts at
-/// the oldest revision and says so.
+/// change, and the lines that were removed (-) and added (+). If history has discarded changes that --ago
+/// covers, the diff needs --force, and starts at the oldest revision.
 ///
 /// Example: kvctl diff --prefix app/ --ago 10m
 #[derive(Args, Debug)]
@@ -36,6 +37,9 @@ pub(crate) struct Diff {
     /// Newer revision. Default: the latest
     #[arg(long, value_name = "REVISION")]
     to: Option<u64>,
+    /// Start at the oldest revision if history does not reach back as far as --ago
+    #[arg(long, conflicts_with = "from")]
+    force: bool,
 }
 
 /// Arguments that `diff` and `undo` share.
@@ -128,6 +132,12 @@ impl Diff {
                 .is_err_and(|error| error.code() == Some(ErrorCode::Compacted));
             if !is_too_old || self.from.is_some() || attempts.next().is_none() {
                 if let (Ok(_), Some(oldest)) = (&page, oldest) {
+                    // At revision 1 the store was empty, so no change is missing.
+                    if oldest > 1 && !self.force {
+                        confirm::doubtful_change(&format!(
+                            "history begins at revision {oldest}, so the diff would lack the older changes"
+                        ))?;
+                    }
                     eprintln!(
                         "kvctl: history does not reach back that far; the diff starts at the oldest revision, {oldest}"
                     );

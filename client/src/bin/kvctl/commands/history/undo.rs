@@ -31,8 +31,8 @@ use totals::Totals;
 /// For a single key without --to and --ago, this takes back its last change.
 ///
 /// Without --apply this is a dry run: it prints the changes that it would make, and the command that makes
-/// them. Keys that have changed again after --until are skipped, and the exit code is 4. Keys of leases and
-/// values whose time to live has passed are always skipped.
+/// them. Keys that have changed again after --until, and keys of leases, are skipped, and the exit code is 4.
+/// Values whose time to live has passed are skipped too.
 ///
 /// All older values are read into a plan before the first write. Then up to 1,000 keys or 1 MiB are written in
 /// one transaction. An undo that stops prints the command that completes it; a complete one prints the command
@@ -125,7 +125,8 @@ impl Undo {
     /// The command for the same keys with these revisions and further flags.
     fn command(&self, (to, until): (u64, u64), flags: &str) -> String {
         let start = advice::program(std::env::args_os()) + " undo";
-        let flags = format!("--to {to} --until {until}{flags}");
+        let all = if self.all { " --all" } else { "" };
+        let flags = format!("--to {to} --until {until}{all}{flags}");
         let Compared { key, prefix, .. } = &self.compared;
         let word = key.as_deref().or(prefix.as_deref()).unwrap_or_default();
         match (key, word.as_encoded_bytes().starts_with(b"-"), quoted(word)) {
@@ -358,12 +359,22 @@ impl<'a> Run<'a> {
                 );
             }
         }
-        if self.totals.conflicts == 0 {
-            return Ok(Outcome::Done);
+        let Totals {
+            conflicts, leased, ..
+        } = self.totals;
+        if conflicts > 0 {
+            let keys = output::number_of_keys(conflicts);
+            eprintln!(
+                "kvctl: skipped {keys} that changed after revision {until}; --force overwrites such keys"
+            );
         }
-        let keys = output::number_of_keys(self.totals.conflicts);
-        eprintln!("kvctl: skipped {keys} that changed after revision {until}; --force overwrites such keys");
-        Ok(Outcome::ConditionFailed)
+        if leased > 0 {
+            eprintln!("kvctl: skipped {} of leases", output::number_of_keys(leased));
+        }
+        Ok(match conflicts + leased {
+            0 => Outcome::Done,
+            _ => Outcome::ConditionFailed,
+        })
     }
 
     /// Says how the writes between these revisions are taken back.

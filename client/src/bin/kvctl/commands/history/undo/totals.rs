@@ -13,6 +13,7 @@ pub(super) struct Totals {
     pub(super) restored: u64,
     pub(super) deleted: u64,
     pub(super) conflicts: u64,
+    pub(super) leased: u64,
     /// The revision before the first write, and that of the last one.
     pub(super) written: Option<(u64, u64)>,
     /// Other changes lie between the writes.
@@ -26,6 +27,7 @@ impl Totals {
             self.restored += u64::from(*action == UndoAction::Restore);
             self.deleted += u64::from(*action == UndoAction::Delete);
             self.conflicts += u64::from(*action == UndoAction::Conflict);
+            self.leased += u64::from(*action == UndoAction::Leased);
         }
         if page.keys.iter().any(|(_, action)| action.is_write()) {
             let before = self.revision - 1;
