@@ -95,17 +95,6 @@ pub(crate) enum Trouble {
     #[error("nothing to import: give a file, or lines on standard input")]
     NoLines,
     #[error(
-        "line {line} is not a record like {{\"key\":\"a\",\"value\":\"1\"}}: {reason}; the import has written {} before it",
-        counted(*imported, "key")
-    )]
-    NotAKey {
-        line: u64,
-        reason: String,
-        imported: u64,
-    },
-    #[error("{reason}; the import has written {}", counted(*imported, "key"))]
-    IncompleteInput { reason: String, imported: u64 },
-    #[error(
         "the import stopped before line {line}: {source}; it has written {}, and can be run again",
         counted(*imported, "key")
     )]
@@ -211,8 +200,6 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::Encoding(_)
             | Trouble::TooManyKeys { .. }
             | Trouble::NoLines
-            | Trouble::NotAKey { .. }
-            | Trouble::IncompleteInput { .. }
             | Trouble::NoGuard
             | Trouble::Command { .. }
             | Trouble::ReadInput(_),

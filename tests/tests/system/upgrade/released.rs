@@ -463,7 +463,9 @@ fn export_of_a_released_version_is_imported_whole() {
         }
         records
     };
-    assert_same_records(&records(&ok(node.kvctl().run(&["export"]))), &records(&export));
+    let again = ok(node.kvctl().run(&["export"]));
+    let (_start, again) = again.split_once('\n').expect("a start line");
+    assert_same_records(&records(again), &records(&export));
 }
 
 #[test]

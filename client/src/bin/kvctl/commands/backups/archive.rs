@@ -163,7 +163,7 @@ struct Extract {
     /// Extract the state right after this revision
     #[arg(long, alias = "at-revision", conflicts_with = "at", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Write the keys with this prefix as lines of JSON, for import. Keys with a lease are left out
+    /// Write the keys with this prefix as lines of JSON, for import
     #[arg(short, long)]
     prefix: Option<OsString>,
     /// Keep the users, passwords, tokens and permissions as they were, although access was revoked later
