@@ -114,6 +114,14 @@ struct Dialler {
 
 impl Dialler {
     fn new(flags: SourceFlags, trust: Trust) -> Result<Dialler, Box<dyn Error>> {
+        // Errors name the endpoint, and would show the password.
+        if flags
+            .from_etcd
+            .iter()
+            .any(|endpoint| endpoint.address.contains('@'))
+        {
+            return Err("--from-etcd contains a login: remove it, and use --etcd-user".into());
+        }
         if flags.etcd_ca.is_none() && flags.from_etcd.iter().any(|endpoint| endpoint.needs_tls) {
             return Err("an https endpoint needs --etcd-ca".into());
         }

@@ -76,7 +76,8 @@ impl Bucket {
         let setting = |key| builder.get_config_value(key);
         if let Some(endpoint) = setting(&Key::S3Endpoint).or_else(|| setting(&Key::Endpoint)) {
             let url = reqwest::Url::parse(&endpoint).ok();
-            let url = url.filter(|url| ["http", "https"].contains(&url.scheme()));
+            // Errors repeat the URL, so it must have no password.
+            let url = url.filter(|url| ["http", "https"].contains(&url.scheme()) && url.password().is_none());
             let url = url.ok_or("AWS_ENDPOINT_URL must have the form https://HOST[:PORT], or http://")?;
             let is_amazon = url
                 .host_str()
@@ -303,6 +304,12 @@ mod tests {
             (anonymous(), "b", "", "set AWS_ACCESS_KEY_ID"),
             (anonymous().with_access_key_id("id"), "b", "", "SecretAccessKey"),
             (settings("127.0.0.1:1"), "b", "", "AWS_ENDPOINT_URL"),
+            (
+                settings("http://u:secret@127.0.0.1:1"),
+                "b",
+                "",
+                "AWS_ENDPOINT_URL",
+            ),
             (settings(LOCAL), "user:secret@b", "", "name of a bucket"),
             (settings(LOCAL), "b", "a/../b", "prefix"),
             (
