@@ -11,6 +11,8 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use raftkv_protocol::internal::shell_word;
+
 use crate::disk::DataDirectoryError;
 use crate::error::ServerError;
 use crate::logging::tell;
@@ -59,7 +61,7 @@ pub(super) fn keeping_owner<T>(
 }
 
 fn remind(files: &str, directory: &Path) {
-    let directory = directory.display();
+    let directory = shell_word(directory);
     tell(format_args!(
         "{files} belong to root. If the node runs as another user, run: chown -R USER: {directory}"
     ));

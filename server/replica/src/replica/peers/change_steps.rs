@@ -1,5 +1,6 @@
 //! Computes the configuration that a membership request leads to, starting from the one in effect.
 
+use raftkv_protocol::internal::{shell_operand, shell_word};
 use raftkv_protocol::{Force, Introduction, Member, MemberCommand, NodeId, NodeName, Promotion};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, Time};
@@ -66,7 +67,8 @@ impl Peers {
         let current = core.members.current();
         if current.named(name).is_some() {
             return Err(format!(
-                "{name} is already a member; if its disk was lost, run: kvctl member replace {name}"
+                "{name} is already a member; if its disk was lost, run: kvctl member replace {}",
+                shell_operand(&name.0)
             ));
         }
         self.check_own_peers(core, now, name)?;
@@ -211,7 +213,9 @@ impl Peers {
         let address = &core.config.introduction.address;
         format!(
             "no new node named {name} has asked to join: start it on an empty data directory with \
-             `--id {name} --join {address}`, then retry; nothing was changed"
+             `--id {} --join {}`, then retry; nothing was changed",
+            shell_word(&*name.0),
+            shell_word(address.to_string())
         )
     }
 
@@ -236,7 +240,11 @@ impl Peers {
             "{} has neither --peers nor --join, so after the loss of its disk it would found a new, empty cluster. Restart \
              it with the new nodes in its settings, as in --peers {}, then retry; nothing was changed",
             core.config.introduction.name,
-            format!("{newcomer}={}", address.unwrap_or("HOST:PORT")),
+            format_args!(
+                "{}={}",
+                shell_word(&*newcomer.0),
+                shell_word(address.unwrap_or("HOST:PORT"))
+            ),
         ))
     }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use raftkv_protocol::internal::shell_word;
 use raftkv_tls::mint::Holder;
 use serde_json::json;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -136,8 +137,10 @@ impl Place {
         let (certificate, key) = (files.certificate.display(), files.key.display());
         output::write_change(&match options.output {
             Format::Text | Format::Table => format!(
-                "--tls-ca {} --tls-cert {certificate} --tls-key {key}\n",
-                ca.display()
+                "--tls-ca {} --tls-cert {} --tls-key {}\n",
+                shell_word(&ca),
+                shell_word(&files.certificate),
+                shell_word(&files.key)
             )
             .into_bytes(),
             Format::Json => output::document(&json!({
@@ -188,7 +191,7 @@ fn revoke(options: &Options, target: &Path, directory: &Directory) -> Result<Out
     issuer.revoke(&serials)?;
     let list = directory.list();
     output::write_change(&match options.output {
-        Format::Text | Format::Table => format!("--tls-crl {}\n", list.display()).into_bytes(),
+        Format::Text | Format::Table => format!("--tls-crl {}\n", shell_word(&list)).into_bytes(),
         Format::Json => output::document(&json!({
             "revoked": certificate.display().to_string(),
             "serials": Vec::from_iter(serials.iter().map(|serial| hex(serial))),

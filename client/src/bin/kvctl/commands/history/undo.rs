@@ -11,6 +11,7 @@ use clap::{ArgGroup, Args};
 use raftkv_client::{
     Applied, Client, Difference, ErrorCode, KeySpan, Lifetime, Revision, UndoAction, UndoPage,
 };
+use raftkv_protocol::internal::shell_word;
 use serde_json::json;
 
 use super::diff::Compared;
@@ -22,7 +23,6 @@ use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, progress};
 use crate::running::signals::{Asked, Signals};
-use advice::quoted;
 use plan_file::PlanFile;
 use totals::Totals;
 
@@ -129,7 +129,7 @@ impl Undo {
         let flags = format!("--to {to} --until {until}{all}{flags}");
         let Compared { key, prefix, .. } = &self.compared;
         let word = key.as_deref().or(prefix.as_deref()).unwrap_or_default();
-        match (key, word.as_encoded_bytes().starts_with(b"-"), quoted(word)) {
+        match (key, word.as_encoded_bytes().starts_with(b"-"), shell_word(word)) {
             (Some(_), false, key) => format!("{start} {key} {flags}"),
             (Some(_), true, key) => format!("{start} {flags} -- {key}"),
             (None, false, prefix) => format!("{start} --prefix {prefix} {flags}"),
@@ -249,7 +249,7 @@ impl<'a> Run<'a> {
         let mut flags = self.arguments.writing_flags().to_owned();
         if let Some(plan) = &mut plan {
             plan.is_needed = true;
-            flags += &format!(" --plan {}", quoted(plan.path.as_os_str()));
+            flags += &format!(" --plan {}", shell_word(&plan.path));
         }
         Err(Trouble::UndoStopped {
             keys: self.totals.effect("restoring", "deleting"),

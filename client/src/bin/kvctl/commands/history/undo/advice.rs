@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-pub(super) use raftkv_protocol::internal::shell_word as quoted;
+use raftkv_protocol::internal::shell_word;
 
 /// Flags that select the cluster and the client.
 const CONNECTION_FLAGS: [&str; 6] = [
@@ -25,7 +25,7 @@ pub(super) fn program(line: impl Iterator<Item = OsString>) -> String {
             None => (&*word, None),
         };
         if CONNECTION_FLAGS.contains(&flag) {
-            let value = quoted(joined.or_else(|| words.next()).unwrap_or_default());
+            let value = shell_word(joined.or_else(|| words.next()).unwrap_or_default());
             program += &format!(" {flag} {}", if flag == "--token" { "TOKEN" } else { &value });
         }
     }

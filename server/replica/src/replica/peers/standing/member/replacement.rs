@@ -106,7 +106,7 @@ fn limit_reached(core: &Core, now: Time, name: &NodeName) -> Option<String> {
         format!(
             "{name} has lost its data again after {count} automatic replacements within 24 hours, so the repair has \
              stopped: check its disk and its volume, then run: kvctl member replace {}",
- shell_operand(&name.0)
+            shell_operand(&name.0)
         )
     })
 }

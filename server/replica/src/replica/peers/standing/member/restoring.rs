@@ -15,7 +15,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftkv_protocol::internal::Restore;
+use raftkv_protocol::internal::{Restore, shell_operand, shell_word};
 use raftkv_protocol::{Address, NodeName};
 use raftkv_raft::Time;
 
@@ -257,9 +257,10 @@ impl Peers {
             Obstacle::Listed { address, cluster, .. } => format!(
                 "this node has founded a new cluster, but cluster {cluster} at {address} lists it as a member, so both could \
                  accept writes. The node has probably lost its data directory; the present one stays as it is. To rejoin, \
-                 start the node with another, empty directory and --join {address}. If it no longer belongs to that \
-                 cluster, run instead: kvctl --endpoints {address} member remove {}",
-                core.config.introduction.name
+                 start the node with another, empty directory and --join {at}. If it no longer belongs to that \
+                 cluster, run instead: kvctl --endpoints {at} member remove {}",
+                shell_operand(&core.config.introduction.name.0),
+                at = shell_word(address.to_string())
             ),
             Obstacle::Listening | Obstacle::Objector(_) | Obstacle::Ahead(_) => {
                 match &self.member.restoring.old_leader {

@@ -1,6 +1,6 @@
 //! What a node without a log tells its operator, in its status and its log.
 
-use raftkv_protocol::internal::FenceCause;
+use raftkv_protocol::internal::{FenceCause, shell_operand, shell_word};
 use raftkv_protocol::{Address, ClusterId, FormedIn, Member, Repair};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;
@@ -119,14 +119,19 @@ impl Newcomer {
         let (ours, mut members) = (&self.ours, formed.members.iter());
         let change = match members.find(|member| member.name == ours.name || member.identity == ours.identity)
         {
-            Some(member) => format!("member replace {}", member.name),
-            None => format!("member add {}", ours.name),
+            Some(member) => format!("member replace {}", shell_operand(&member.name.0)),
+            None => format!("member add {}", shell_operand(&ours.name.0)),
         };
         // The operator of a removed node may have no other endpoint than that node.
         let was_removed = self.rejoining.loss.as_ref().is_some_and(|loss| loss.was_removed);
         let command = match standing {
-            Standing::Wait(Obstacle::Objector(at)) => format!("kvctl --endpoints {at} {change}"),
-            _ if was_removed => format!("kvctl {change} --endpoints {}", list.node.address),
+            Standing::Wait(Obstacle::Objector(at)) => {
+                format!("kvctl --endpoints {} {change}", shell_word(at.to_string()))
+            }
+            _ if was_removed => format!(
+                "kvctl {change} --endpoints {}",
+                shell_word(list.node.address.to_string())
+            ),
             _ => format!("kvctl {change}"),
         };
         Some((formed.cluster, command))
@@ -147,7 +152,8 @@ impl Newcomer {
         let namesake = formed.members.iter().find(|member| member.name == *name);
         let address = &namesake.filter(|_| !list.has_place_of(&self.ours))?.address;
         Some(format!(
-            "the cluster has {name} at {address}. If that node runs, stop this one; if it is lost, run: kvctl member replace {name}"
+            "the cluster has {name} at {address}. If that node runs, stop this one; if it is lost, run: kvctl member replace {}",
+            shell_operand(&name.0)
         ))
     }
 
