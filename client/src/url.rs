@@ -98,7 +98,7 @@ fn judge(answer: &str, has_ended: bool) -> Option<Result<(), String>> {
         .and_then(|rest| rest.split_once("\",\"code\""));
     Some(match (status.split(' ').next(), sentence) {
         (Some("101"), _) => Ok(()),
-        (Some("400" | "503"), Some((sentence, _))) => Err(sentence.to_owned()),
+        (Some("400" | "403" | "503"), Some((sentence, _))) => Err(sentence.to_owned()),
         (Some(code), _) if code.starts_with('5') => Err(format!("it answered {status}")),
         _ => Err(format!(
             "it answered {status} to the upgrade to raftkv's protocol: it is not raftkv 0.3 or later, or a proxy \
@@ -158,6 +158,10 @@ mod tests {
         assert_eq!(
             refusal("HTTP/1.1 400 Bad\r\n\r\n{\"error\":\"use https://\",\"code\":\"x\"}"),
             "use https://"
+        );
+        assert_eq!(
+            refusal("HTTP/1.1 403 Forbidden\r\n\r\n{\"error\":\"list the host\",\"code\":\"x\"}"),
+            "list the host"
         );
         assert_eq!(
             refusal("HTTP/1.1 502 Bad Gateway\r\n\r\n<html>"),

@@ -62,6 +62,8 @@ largest_value_passes() {
 
 write_from_page() { curl -s -H "Origin: $url" "$url/set" -d '{"key":"page","value":"1"}'; }
 
+read_by_name() { curl -s -H "Host: $1" "$url/get?key=key"; }
+
 # The client has the address 127.0.0.7, and claims another one.
 limit_follows_client() {
     "$binaries/kvctl" --endpoints 10.0.0.1:7001 limit set --address 127.0.0.7 --rate 0 >/dev/null &&
@@ -70,7 +72,7 @@ limit_follows_client() {
 }
 
 # In this network, a connection to a node comes from the address of that node.
-export RAFTKV_TRUSTED_PROXIES=10.0.0.0/24
+export RAFTKV_TRUSTED_PROXIES=10.0.0.0/24 RAFTKV_ALLOWED_HOSTS=kv.example.com
 for k in 1 2 3; do start_node $k; done
 for proxy in nginx haproxy caddy default_{nginx,haproxy,varnish}; do
     eventually all_nodes_are_ready
@@ -85,6 +87,8 @@ for proxy in nginx haproxy caddy default_{nginx,haproxy,varnish}; do
     else
         check "$proxy: a page of the same origin can write" prints revision write_from_page
         check "$proxy: the largest value passes" largest_value_passes
+        check "$proxy: a listed name is served" prints again read_by_name kv.example.com
+        check "$proxy: another name is refused" prints allowed-hosts read_by_name evil.example
     fi
     if [[ $proxy != default_* ]]; then
         stop node3 TERM

@@ -1,11 +1,11 @@
-//! The proxies that may name the address of their clients.
+//! What stands between HTTP clients and the node: proxies that may name the address of their clients, and host names.
 
 use std::net::{IpAddr, SocketAddr};
 
 use clap::Args;
 use raftkv_protocol::Network;
 
-/// The trusted proxies.
+/// The trusted proxies, and the further names of the node.
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Requests")]
 pub(crate) struct Proxies {
@@ -13,6 +13,12 @@ pub(crate) struct Proxies {
     /// client for shares, limits and logs. Each of them must set or extend that field. Default: none
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = |text: &str| text.trim().parse::<Network>())]
     trusted_proxies: Vec<Network>,
+
+    /// Further host names that HTTP clients can use while there are neither TLS nor users, separated by commas, such as
+    /// kv.example.com or *.example.com. IP addresses, the node's own names, names without a dot and reserved ones such
+    /// as *.internal always work. Default: none
+    #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = host_pattern)]
+    pub(crate) allowed_hosts: Vec<String>,
 }
 
 impl Proxies {
@@ -52,6 +58,22 @@ impl Proxies {
     }
 }
 
+/// Refuses an entry that could never match, or that would match the names of strangers like `*example.com`.
+fn host_pattern(text: &str) -> Result<String, String> {
+    let pattern = text.trim().trim_end_matches('.');
+    let name = pattern.strip_prefix("*.").unwrap_or(pattern);
+    let is_name = !name.starts_with('.')
+        && name
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    match is_name || pattern == "*" {
+        true => Ok(pattern.to_owned()),
+        false => Err(
+            "expected a name without a scheme or port, such as kv.example.com or *.example.com".to_owned(),
+        ),
+    }
+}
+
 /// Some load balancers add the port, or the brackets of an IPv6 address.
 fn address_of(entry: &[u8]) -> Option<IpAddr> {
     let text = str::from_utf8(entry.trim_ascii()).ok()?;
@@ -79,7 +101,10 @@ mod tests {
     #[test]
     fn only_what_a_trusted_proxy_has_written_counts() {
         let trusted_proxies = vec!["10.0.0.0/24".parse().unwrap()];
-        let proxies = Proxies { trusted_proxies };
+        let proxies = Proxies {
+            trusted_proxies,
+            ..Proxies::default()
+        };
         let cases: [(&str, &[&[u8]], &str); 12] = [
             ("192.0.2.9", &[b"192.0.2.1"], "192.0.2.9"),
             ("10.0.0.1", &[], "10.0.0.1"),

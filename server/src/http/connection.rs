@@ -33,12 +33,11 @@ use super::error::HttpError;
 use super::executor::{Executor, with_requests};
 use super::foreign_page;
 use super::gate;
+use super::host::AllowedHosts;
 use super::pacing::Pacing;
-use super::plain;
 use super::services::Services;
 use super::tls::Transport;
 use crate::access::Caller;
-use crate::config::EtcdPorts;
 use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
 use crate::runtime::{Stop, StopGuard, Transfer, Visit, when_woken};
 
@@ -68,8 +67,8 @@ pub(super) struct Connection {
     pub(super) serving: StopGuard,
     /// The places of [`MOST_LEAVING`].
     pub(super) leaving: Arc<Semaphore>,
-    /// The rules for a client of the API without TLS; `None`: it is another one.
-    pub(super) plain: Option<Arc<EtcdPorts>>,
+    /// The hosts that a client of the API without TLS can name; `None`: it is another one.
+    pub(super) hosts: Option<Arc<AllowedHosts>>,
     /// Time within which an HTTP/2 client has to send something, at least the answer to a ping; `None`: it gets no pings.
     pub(super) longest_silence: Option<Duration>,
 }
@@ -93,7 +92,7 @@ impl Connection {
             self.counts,
             (self.activity.clone(), transfer.clone()),
             (self.stop, visit.clone(), after_upgrade.clone()),
-            self.plain,
+            self.hosts,
         );
         let activity = self.activity;
         let stream = TokioIo::new(NotedStream {
@@ -191,7 +190,7 @@ fn noted(
     counts: Counts,
     (activity, transfer): (Arc<Activity>, Transfer),
     (stop, visit, after_upgrade): (Stop, Option<Visit>, AfterUpgrade),
-    plain: Option<Arc<EtcdPorts>>,
+    hosts: Option<Arc<AllowedHosts>>,
 ) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = BoxError, Future: Send + 'static>
 {
     service_fn(move |mut request: Request<Incoming>| {
@@ -217,8 +216,10 @@ fn noted(
             .and_then(|visit| gate::refused_stream(&request, visit.gate()));
         let has_no_chunks = request.version() == Version::HTTP_10;
         let has_body = request.version() != Version::HTTP_2 && !request.body().is_end_stream();
-        let hosts = plain.as_ref().map_or(&[][..], |ports| &ports.plain_hosts);
-        let answered = match plain::check_host(&request, hosts).and_then(|()| check(&request)) {
+        let named = hosts
+            .as_ref()
+            .map_or(Ok(()), |hosts| hosts.check(&request, services.users()));
+        let answered = match named.and_then(|()| check(&request)) {
             Ok(()) => match reset {
                 None => Ok(services.call(&credentials, &transfer, request)),
                 Some(reset) => Err(BoxError::from(reset)),

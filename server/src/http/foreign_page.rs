@@ -3,7 +3,7 @@
 //! are refused if they can change something.
 //!
 //! Programs do not send the header fields that this checks. It does not help against DNS rebinding, where the
-//! owner of a page lets its host name resolve to this node's address; TLS with client certificates does.
+//! owner of a page lets its host name resolve to this node's address; [`host`](super::host) does.
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use raftkv_protocol::ErrorCode;

@@ -59,6 +59,7 @@ mod foreign_page;
 mod gate;
 mod handlers;
 mod history;
+mod host;
 mod hpack;
 mod idempotency;
 mod json;
@@ -97,6 +98,7 @@ mod write;
 
 pub(crate) use calls::Served;
 pub(crate) use history::UndoPlans;
+pub(crate) use host::AllowedHosts;
 pub(crate) use server::{HttpPort, HttpServer, HttpSettings};
 pub(crate) use sockets::{Bound, HttpSocket};
 

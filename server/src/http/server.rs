@@ -21,6 +21,7 @@ use super::cluster::LatestSurvey;
 use super::connection::{Connection, MOST_LEAVING};
 use super::counts::Counts;
 use super::executor::Executor;
+use super::host::AllowedHosts;
 use super::key_total::KeyTotal;
 use super::liveness::Checked;
 use super::services::Services;
@@ -60,6 +61,7 @@ pub(crate) struct HttpSettings {
     pub(crate) requests: RequestSettings,
     pub(crate) undo_plans: Arc<super::UndoPlans>,
     pub(crate) tls: PortTls,
+    pub(crate) hosts: Arc<AllowedHosts>,
     /// `None`: every client may do everything.
     pub(crate) access: Option<Arc<AccessFile>>,
 }
@@ -158,6 +160,7 @@ impl HttpServer {
                     api.tls.clients.clone(),
                     (port.served == Served::All).then(|| api.tls.etcd.clone()),
                 ),
+                (port.served == Served::All).then(|| settings.hosts.clone()),
                 settings.access.clone(),
                 (stop.clone(), end.clone()),
             ));
@@ -285,6 +288,7 @@ async fn serve(
     mut sockets: Sockets,
     entrance: Entrance,
     (tls, plain): (Option<Arc<Tls>>, Option<Arc<EtcdPorts>>),
+    hosts: Option<Arc<AllowedHosts>>,
     access: Option<Arc<AccessFile>>,
     (stop, end): (Stop, Stop),
 ) {
@@ -318,17 +322,17 @@ async fn serve(
             stop: stop.clone(),
             serving: stop.guard(),
             leaving: leaving.clone(),
-            plain: plain.clone(),
+            hosts: hosts.clone(),
             longest_silence: entrance.longest_silence,
         };
         let tls = has_tls.then(|| tls.clone().expect("an address with TLS has a certificate"));
-        let (access, open) = (access.clone(), entrance.counts.connection());
+        let (plain, access, open) = (plain.clone(), access.clone(), entrance.counts.connection());
         let task = end.spawn(async move {
             let stream: Box<dyn Transport> = match stream {
                 Accepted::Tcp(stream) => Box::new(Checked::new(stream)),
                 Accepted::Unix(stream) => Box::new(stream),
             };
-            if let Err(error) = run(tls, access.as_ref(), stream, connection).await {
+            if let Err(error) = run((tls, plain), access.as_ref(), stream, connection).await {
                 tracing::debug!(%error, "an HTTP connection ended early");
             }
             drop((slot, open));
@@ -343,12 +347,12 @@ async fn serve(
 
 /// Serves a connection until it ends, or the certificate of the client is revoked.
 async fn run(
-    tls: Option<Arc<Tls>>,
+    (tls, plain): (Option<Arc<Tls>>, Option<Arc<EtcdPorts>>),
     access: Option<&Arc<AccessFile>>,
     stream: Box<dyn Transport>,
     mut connection: Connection,
 ) -> io::Result<()> {
-    let tls = match (tls, stream.tcp(), &connection.plain) {
+    let tls = match (tls, stream.tcp(), &plain) {
         (Some(_), Some(tcp), Some(ports)) if super::plain::is_chosen(tcp, ports).await => None,
         (tls, ..) => tls,
     };
@@ -361,7 +365,7 @@ async fn run(
         );
         return connection.run(stream, credentials).await;
     };
-    connection.plain = None;
+    connection.hosts = None;
     let trust = Trust::begin(Some(tls));
     let protocols = match connection.services.gate() {
         _ if !connection.http.is_http2_available() => &[],

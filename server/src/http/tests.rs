@@ -115,6 +115,7 @@ impl Rote {
             },
             undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
             tls: Default::default(),
+            hosts: Default::default(),
             access: None,
         };
         let server =
@@ -453,6 +454,7 @@ fn a_write_whose_answer_is_lost_is_unknown() {
         requests: RequestSettings::default(),
         undo_plans: super::UndoPlans::new(std::env::temp_dir(), 0),
         tls: Default::default(),
+        hosts: Default::default(),
         access: None,
     };
     let rote = Rote {

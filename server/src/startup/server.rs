@@ -19,7 +19,7 @@ use crate::access::{AccessFile, Periods, Users};
 use crate::config::endpoints::{check_join, tcp_url};
 use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings, RequestSettings};
 use crate::error::ServerError;
-use crate::http::{HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
+use crate::http::{AllowedHosts, HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
 use crate::life::{Left, Purpose};
 use crate::logging::{check_system_clock, flush_logging};
 use crate::queues::{EventQueue, LoopEvent};
@@ -142,6 +142,11 @@ impl Server {
             requests: settings.requests.clone(),
             undo_plans: UndoPlans::new(settings.storage.data_dir.clone(), settings.storage.reserve_bytes),
             tls: tls.clone(),
+            hosts: Arc::new(AllowedHosts::new(
+                &settings.requests.proxies.allowed_hosts,
+                &settings.network,
+                &tls.exposure,
+            )),
             access: access.clone(),
         };
         let http_server = HttpServer::start(ports, http_settings, node_handle.clone(), batches);

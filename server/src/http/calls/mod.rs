@@ -86,7 +86,7 @@ pub(crate) enum Served {
     ProbesWhenFull,
 }
 
-const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
+pub(super) const PROBES: [&str; 3] = ["/healthz", "/readyz", "/metrics"];
 
 impl Served {
     fn calls(self) -> impl Iterator<Item = &'static Call> {

@@ -106,3 +106,31 @@ fn a_budget_of_memory_is_no_default_if_the_operator_gives_the_default_value() {
     let defaults = settings.replica.memory_defaults;
     assert_eq!([defaults.memtables, defaults.cache], [false, true]);
 }
+
+#[test]
+fn only_etcd_at_an_address_beyond_loopback_accepts_every_host() {
+    for (line, is_accepted) in [
+        ("server --id n1 --http 0.0.0.0:8080 --trusted-network", false),
+        ("server etcd", false),
+        ("server etcd --listen-client-urls http://0.0.0.0:2379", true),
+    ] {
+        let settings = read(line, &Variables::new());
+        let exposure = crate::startup::exposure::checked(&settings, &Default::default()).unwrap();
+        let hosts = crate::http::AllowedHosts::new(&[], &settings.network, &exposure);
+        assert_eq!(hosts.is_safe("evil.example"), is_accepted, "{line}");
+    }
+}
+
+#[test]
+fn an_allowed_host_has_no_scheme_no_port_and_no_wildcard_within_a_label() {
+    for wrong in [
+        "http://kv.example.com",
+        "kv.example.com:80",
+        "*example.com",
+        ".example.com",
+    ] {
+        let line = ["server", "--id", "n1", "--allowed-hosts", wrong].map(Into::into);
+        let error = Invocation::read(line.into(), &Variables::new()).unwrap_err();
+        assert!(error.to_string().contains("such as kv.example.com"), "{error}");
+    }
+}

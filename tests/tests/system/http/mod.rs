@@ -2,6 +2,7 @@
 
 mod console;
 mod crowded;
+mod hosts;
 mod input;
 mod kv;
 mod probes;

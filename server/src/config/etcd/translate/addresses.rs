@@ -38,10 +38,7 @@ impl Translator {
                 "as in etcd, clients of {plain} need no TLS and no certificate"
             ));
         }
-        let hosts = self.take_list("host-whitelist");
-        if !hosts.iter().any(|host| host == "*") {
-            rest.ports.plain_hosts = hosts;
-        }
+        rest.ports.plain_hosts = self.take_list("host-whitelist");
         self.client_tls(has_tls.then_some(&served), rest)
     }
 
