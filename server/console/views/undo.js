@@ -52,11 +52,12 @@ const effects = entries => [
 export function undo(heading, request, preview) {
   const [plan, progress] = [h('div.stack', { role: 'status' }), h('div.hint')];
   const done = { entries: [] };
+  const isOfAll = request.prefix_base64 === '';
   async function apply() {
     cancel.disabled = true;
     try {
       // The user has confirmed the dry run, even if it covers all keys.
-      await run({ ...request, apply: true, ...(request.prefix === '' && { all: true }) }, done, progress);
+      await run({ ...request, apply: true, ...(isOfAll && { all: true }) }, done, progress);
     } catch (error) {
       if (!done.cursor) throw error;
       const stopped = `Stopped after ${totals(done.entries, ['restoring', 'deleting', 'skipping'])}`;
@@ -93,7 +94,6 @@ export function undo(heading, request, preview) {
   load(plan, async () => {
     const entries = [];
     await run(request, { entries }, progress);
-    const isOfAll = request.prefix_base64 === '';
     confirm.disabled = !entries.some(isWritten);
     if (isOfAll || entries.some(isDeleted)) confirm.className = 'danger';
     return [
