@@ -33,7 +33,7 @@ pub(crate) struct EtcdPorts {
     pub(crate) system_for_peers: Option<PathBuf>,
     /// Addresses with TLS that also serve clients without it.
     pub(crate) also_plain: Vec<HostPort>,
-    /// The hosts that requests without TLS can name; empty: all.
+    /// The entries of `--host-whitelist`, which requests without TLS have to name; empty: it is not set.
     pub(crate) plain_hosts: Vec<String>,
     /// Peers have only unix sockets. A TCP port in their place would admit all users of the machine.
     pub(crate) has_no_peer_port: bool,
