@@ -15,20 +15,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use libc::{SIG_DFL, SIG_IGN, sighandler_t};
 use rustix::process::{
     Pid, Signal, WaitId, WaitIdOptions, getpgrp, kill_current_process_group, kill_process_group, waitid,
 };
 use tokio::signal::unix::{self, SignalKind};
-
-// rustix sets no signal handlers.
-unsafe extern "C" {
-    #[link_name = "signal"]
-    fn set_handler(signal: c_int, handler: usize) -> usize;
-    fn tcsetpgrp(terminal: c_int, group: c_int) -> c_int;
-}
-
-const SIG_DFL: usize = 0;
-const SIG_IGN: usize = 1;
 
 /// The group to which [`pass_suspension_on`] sends. Only one command runs at a time.
 static COMMAND_GROUP: AtomicI32 = AtomicI32::new(0);
@@ -60,7 +51,7 @@ impl Terminal {
             child_changes: unix::signal(SignalKind::child())?,
             loan: None,
             is_suspended: false,
-            _ctrl_z: Disposition::set(Signal::TSTP, pass_suspension_on as *const () as usize),
+            _ctrl_z: Disposition::set(Signal::TSTP, pass_suspension_on as *const () as sighandler_t),
         }))
     }
 
@@ -127,7 +118,7 @@ impl Terminal {
 
     fn set_foreground(&self, group: Pid) -> io::Result<()> {
         // SAFETY: the call takes only numbers, and the descriptor is open.
-        match unsafe { tcsetpgrp(self.device.as_raw_fd(), group.as_raw_pid()) } {
+        match unsafe { libc::tcsetpgrp(self.device.as_raw_fd(), group.as_raw_pid()) } {
             0 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
@@ -156,13 +147,13 @@ extern "C" fn pass_suspension_on(_: c_int) {
 /// The reaction to a signal, until this value is dropped.
 struct Disposition {
     signal: Signal,
-    before: usize,
+    before: sighandler_t,
 }
 
 impl Disposition {
-    fn set(signal: Signal, handler: usize) -> Disposition {
+    fn set(signal: Signal, handler: sighandler_t) -> Disposition {
         // SAFETY: the only handler of this module reads an atomic and calls `kill`, which is async-signal-safe.
-        let before = unsafe { set_handler(signal.as_raw(), handler) };
+        let before = unsafe { libc::signal(signal.as_raw(), handler) };
         Disposition { signal, before }
     }
 }
@@ -170,6 +161,6 @@ impl Disposition {
 impl Drop for Disposition {
     fn drop(&mut self) {
         // SAFETY: `before` is what the system has returned for this signal.
-        unsafe { set_handler(self.signal.as_raw(), self.before) };
+        unsafe { libc::signal(self.signal.as_raw(), self.before) };
     }
 }
