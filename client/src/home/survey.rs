@@ -129,9 +129,9 @@ mod tests {
     }
 
     /// Returns whether the answers of the endpoints a, b and c are complete, and their doubt.
-    fn judged(answers: [Option<Status>; 3], present: Option<u64>) -> (bool, Option<Doubt>) {
+    fn judged(answers: &[Option<Status>; 3], present: Option<u64>) -> (bool, Option<Doubt>) {
         let endpoints = ["a", "b", "c"].map(Address::from);
-        let findings = endpoints.iter().zip(&answers).map(|(endpoint, status)| Finding {
+        let findings = endpoints.iter().zip(answers).map(|(endpoint, status)| Finding {
             endpoint,
             spellings: vec![endpoint.to_string()],
             status: status.as_ref(),
@@ -143,10 +143,10 @@ mod tests {
     #[test]
     fn one_answer_is_enough_if_it_lists_all_endpoints() {
         assert_eq!(
-            judged([node(1, &["a", "b", "c"]), None, None], None),
+            judged(&[node(1, &["a", "b", "c"]), None, None], None),
             (true, None)
         );
-        assert_eq!(judged([node(1, &["a", "b"]), None, None], None), (false, None));
+        assert_eq!(judged(&[node(1, &["a", "b"]), None, None], None), (false, None));
     }
 
     #[test]
@@ -154,23 +154,23 @@ mod tests {
         let answers = || [node(1, &["a"]), node(2, &["b", "a", "c"]), None];
         let clusters = [(ClusterId(1), vec!["a".into()]), (ClusterId(2), vec!["b".into()])];
         let doubt = || Some(Doubt::SeveralClusters(clusters.clone().into()));
-        assert_eq!(judged(answers(), None), (false, doubt()));
-        assert_eq!(judged(answers(), Some(2)), (true, doubt()));
+        assert_eq!(judged(&answers(), None), (false, doubt()));
+        assert_eq!(judged(&answers(), Some(2)), (true, doubt()));
     }
 
     #[test]
     fn a_lone_node_is_doubted_only_at_its_own_address() {
         let stranger = Some(Doubt::Stranger("a".into()));
         assert_eq!(
-            judged([node(1, &["a", "x"]), None, None], None),
+            judged(&[node(1, &["a", "x"]), None, None], None),
             (false, stranger)
         );
-        assert_eq!(judged([node(1, &["x", "y"]), None, None], None), (false, None));
+        assert_eq!(judged(&[node(1, &["x", "y"]), None, None], None), (false, None));
         let mut tunnelled = node(1, &["x", "y"]).unwrap();
         for member in &mut tunnelled.members {
             member.http = Some("a".into());
         }
-        assert_eq!(judged([Some(tunnelled), None, None], None), (false, None));
+        assert_eq!(judged(&[Some(tunnelled), None, None], None), (false, None));
     }
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
         empty.cluster = None;
         fenced.not_ready_because = Some(Reason::Fenced.text().into());
         assert_eq!(
-            judged([node(1, &["a"]), Some(empty), Some(fenced)], None),
+            judged(&[node(1, &["a"]), Some(empty), Some(fenced)], None),
             (true, None)
         );
     }

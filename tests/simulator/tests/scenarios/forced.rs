@@ -55,13 +55,13 @@ fn node_that_has_no_log_yet_does_not_vote_even_by_force() {
     cluster.start(1);
     cluster.run_for(Duration::from_secs(1));
     // The node is admitted, but the admission does not reach it.
-    cluster.isolate(1);
+    cluster.set_cuts(vec![[0, 1]]);
     let added = cluster.call(0, add_held(name(2)));
     assert_eq!(code(&added), None, "{:?}", added.outcome);
     let promoted = cluster.call(0, promoted_by_force(2));
     assert!(!cluster.is_formed(1));
     cluster.kill(0);
-    cluster.rejoin(1);
+    cluster.set_cuts(Vec::new());
     cluster.start(0);
     cluster.run_until("both are ready", Cluster::all_ready);
     let message = refusal(&promoted);

@@ -42,7 +42,7 @@ fn a_member_that_has_just_been_killed_is_replaced() {
 fn a_change_that_reaches_no_leader_says_so() {
     let mut cluster = Cluster::ready(3);
     let (leader, [follower, _]) = roles(&cluster);
-    cluster.kill(leader);
+    cluster.isolate(leader);
     let token = cluster.ask_within(follower, add(name(4)), Duration::from_millis(50));
     assert_eq!(code(&cluster.wait(token)), Some(ErrorCode::NoLeader));
 }

@@ -23,7 +23,8 @@ impl Shell {
         let mut script = Command::new("script")
             .args([
                 "-qec",
-                "stty -echo; echo '<ready>'; exec bash --norc --noediting -i",
+                // Tests that a script starts in the background inherit an ignored SIGINT.
+                "stty -echo; echo '<ready>'; exec env --default-signal bash --norc --noediting -i",
                 "/dev/null",
             ])
             .env("KVCTL", &Binaries::get().kvctl)

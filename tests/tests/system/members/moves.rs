@@ -230,7 +230,6 @@ impl Site {
         namesakes.for_each(switch_off);
         // Until the leader hears the new machine, the command can succeed for an earlier replacement.
         wait_for_reason(&new.node, "run: kvctl member");
-        // The leader refuses for an election time-out after it has last heard the old machine.
         wait_for("the change", Deadline::seconds(GENEROUS), || {
             match kvctl.run(&["member", verb, new.node.name()]) {
                 printed if printed.code == Some(0) => Ok(()),
@@ -253,6 +252,7 @@ impl Site {
         assert!(printed.contains("It is a superseding cluster"), "{printed}");
         self.members[2].node.remove_flag("--peers");
         self.members[2].node.remove_flag("--join");
+        self.members[2].node.add_flags(&["--peers", "n3"]);
         self.members[2].node.start();
         self.write(2);
         self.replace_member(1, "add");
@@ -400,7 +400,7 @@ fn a_dead_majority_that_returns_is_fenced_until_it_is_resumed() {
 #[test]
 fn a_machine_that_another_cluster_still_lists_is_added_and_both_serve() {
     let Some(mut site) = Site::start(3) else { return };
-    let mut production = site.new_machine(9, &[]);
+    let mut production = site.new_machine(9, &["--peers".to_owned(), "n9".to_owned()]);
     production.node.start();
     wait_until_ready(&production.node);
     let reused = &mut site.members[2];

@@ -272,7 +272,7 @@ fn a_node_without_tls_starts_only_in_a_trusted_network_and_accepts_tokens_there(
     ok(network.curl(&format!(
         "--fail --oauth2-bearer {token} http://192.0.2.1:8001/v1/kv/key -X PUT -d value"
     )));
-    assert_eq!(kvctl("status").stderr, "");
+    assert_eq!(kvctl("status").stderr, "cluster version 7 of 7\n");
 
     // Users do not keep a stranger from acting as a node.
     node.stop();
@@ -305,7 +305,7 @@ fn optional_certificates_need_users_at_a_start_and_close_a_node_that_joins_witho
     ready(network.start_with_tls(1, "")).stop();
     assert_refuses(network.start_with_tls(1, OPTIONAL), WITHOUT_USERS);
 
-    let _first = ready(network.start_with_tls(1, ""));
+    let _first = ready(network.start_with_tls(1, "--peers n1"));
     let admin = |line: &str| network.kvctl_at(1, &format!("{AS_NODE} {line}"));
     let second = network.start_with_tls(2, &format!("{OPTIONAL} --join 127.0.0.1:7001"));
     ok(admin("member add n2"));
@@ -336,7 +336,7 @@ fn a_cluster_with_users_always_restarts_and_keeps_them_while_a_member_needs_them
         let at = format!("--endpoints https://192.0.2.1:{port} --tls-ca certificates/ca.pem {AS_NODE}");
         let refused = network.kvctl(&format!("{at} auth disable"));
         let names_both = refused.stderr.contains("n3") && refused.stderr.contains("--trusted-network");
-        assert!(refused.code == Some(4) && names_both, "{refused:?}");
+        assert!(refused.code == Some(2) && names_both, "{refused:?}");
     }
     let tls = "--cacert certificates/ca.pem --cert certificates/node.pem --key certificates/node.key";
     let of_etcd = network.curl(&format!("{tls} -d {{}} https://192.0.2.1:8001/v3/auth/disable"));

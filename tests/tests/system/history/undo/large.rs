@@ -100,8 +100,7 @@ fn a_node_keeps_eight_plans() {
     let puts = (0..1001).map(|number| json!({"put": {"key": format!("12345678/{number}"), "value": ""}}));
     write(&cluster, "/v1/txn", &json!({ "then": puts.collect::<Value>() }));
     for length in 0..=8 {
-        let body =
-            json!({"prefix": "12345678"[..length], "to_revision": 1, "until_revision": 2, "apply": true});
+        let body = json!({"prefix": "12345678"[..length], "to_revision": 1, "until_revision": 2, "apply": true, "all": true});
         let answer = post(&cluster.url(0, "/v1/undo"), &body.to_string());
         assert_eq!(answer.code(), (length == 8).then_some("overloaded"));
     }

@@ -70,7 +70,8 @@ pub(super) async fn an_older_full_backup_replaces_a_damaged_one() {
 #[tokio::test]
 pub(super) async fn expiry_keeps_the_last_backup_that_can_be_restored() {
     let (storage, world) = archived(2).await;
-    let (intact, backups) = (storage.files.borrow().clone(), catalog(&storage).await.backups);
+    let backups = catalog(&storage).await.backups;
+    let intact = storage.files.borrow().clone();
     let (older, newest) = (backups[backups.len() - 2], backups[backups.len() - 1]);
     for name in [Folder::Full, Folder::Changes].map(|folder| folder.file(newest.number)) {
         let mut file = intact[&name].to_vec();
