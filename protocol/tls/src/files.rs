@@ -129,8 +129,8 @@ impl Sources {
         if !self.allows_rollback && revocation::is_rollback(in_force, &lists) {
             return Err(TlsError::Revoked {
                 path: path.clone(),
-                reason: "it is older than the list in use, and would admit revoked certificates again, as it will \
-                         after a restart: replace it with the newest list"
+                reason: "it lacks revocations of the list in use, and would admit those certificates again, as it will \
+                         after a restart: replace it with the newest list, or revoke them again"
                     .to_owned(),
             });
         }

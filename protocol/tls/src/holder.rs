@@ -16,6 +16,12 @@ use crate::settings::host_of;
 /// Beginning of the name of each authority that `kvctl certificate` creates.
 pub(crate) const MINTED_AUTHORITY: &str = "raftkv authority ";
 
+/// Returns whether `kvctl certificate` has created this authority.
+pub(crate) fn is_minted(authority: &x509_cert::name::Name) -> bool {
+    let name = authority.common_name().ok().flatten();
+    name.is_some_and(|name| name.value().starts_with(MINTED_AUTHORITY))
+}
+
 /// Statement of a certificate about its use by a node, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -105,13 +111,13 @@ fn node_use(certificate: &CertificateDer<'_>) -> Option<NodeUse> {
         .extensions()?
         .iter()
         .find(|extension| extension.extn_id == SubjectAltName::OID)?;
-    let issuer = content.issuer().common_name().ok().flatten();
-    let is_minted = issuer.is_some_and(|issuer| issuer.value().starts_with(MINTED_AUTHORITY));
-    Some(match (is_for_both_ends(certificate), is_minted) {
-        (false, _) => NodeUse::Possible,
-        (true, false) => NodeUse::BothEnds,
-        (true, true) => NodeUse::Minted,
-    })
+    Some(
+        match (is_for_both_ends(certificate), is_minted(content.issuer())) {
+            (false, _) => NodeUse::Possible,
+            (true, false) => NodeUse::BothEnds,
+            (true, true) => NodeUse::Minted,
+        },
+    )
 }
 
 /// Returns whether the extended key usage of a certificate excludes servers.

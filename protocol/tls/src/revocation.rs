@@ -12,6 +12,7 @@ use x509_cert::der::{self, Decode};
 use x509_cert::name::Name;
 
 use crate::TlsError;
+use crate::holder::is_minted;
 use crate::pem::PemFile;
 
 /// The lists of one file.
@@ -53,8 +54,9 @@ pub(crate) fn read(path: &Path) -> Result<Lists, TlsError> {
     Ok(lists)
 }
 
-/// Returns whether `new` has an outdated list, which lacks a revocation of a later one in `in_force`. A newer list may
-/// lack one, because authorities drop expired certificates, and can end a suspension.
+/// Returns whether `new` has an outdated list, which lacks a revocation in `in_force`. A newer list of another authority than
+/// ours may lack one, because those drop expired certificates, and can end a suspension. Ours never does, unless its directory
+/// was put back to an older copy.
 pub(crate) fn is_rollback(in_force: &Lists, new: &Lists) -> bool {
     let parsed = |lists: &Lists| Vec::from_iter(lists.iter().flat_map(|list| Revocations::of(list)));
     let new = parsed(new);
@@ -62,7 +64,7 @@ pub(crate) fn is_rollback(in_force: &Lists, new: &Lists) -> bool {
         let newest = new.iter().find(|list| list.issuer == known.issuer);
         newest.is_some_and(|newest| {
             let is_dropped = |serial| !newest.serials.contains_key(serial);
-            newest.issued < known.issued && known.serials.keys().any(is_dropped)
+            (newest.issued < known.issued || is_minted(&known.issuer)) && known.serials.keys().any(is_dropped)
         })
     })
 }

@@ -82,7 +82,7 @@ fn an_older_list_takes_no_revocation_back_except_with_the_rules_of_etcd() {
     let etcd =
         ServerTls::with_rules(files, ClientCertificates::Required, Peers::Shared, None, rules).unwrap();
     place.write("ca.crl", &older);
-    assert_fails(&server, "older than the list in use");
+    assert_fails(&server, "lacks revocations of the list in use");
     assert!(!server.still_accepts(&client));
     assert!(matches!(reload(&etcd), Reload::Renewed));
     assert!(etcd.still_accepts(&client));
@@ -91,4 +91,14 @@ fn an_older_list_takes_no_revocation_back_except_with_the_rules_of_etcd() {
     place.write("ca.crl", &(older + &newer));
     assert!(matches!(reload(&server), Reload::Renewed));
     assert!(!server.still_accepts(&client));
+}
+
+#[test]
+fn a_newer_list_from_an_old_copy_of_our_authority_takes_no_revocation_back() {
+    let place = Place::new();
+    place.revoke(&["client"]);
+    let server = place.strict_server();
+    place.revoke(&["node"]);
+    assert_fails(&server, "lacks revocations of the list in use");
+    assert!(!server.still_accepts(&place.chain("client")));
 }

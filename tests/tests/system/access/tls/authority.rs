@@ -97,8 +97,13 @@ fn a_directory_without_an_index_keeps_its_certificates_and_revocations() {
     let directory = Directory::new();
     let [bob, carol, dave] = ["bob", "carol", "dave"].map(|name| directory.issue(name));
     ok(directory.run("revoke bob"));
-    // That is the directory of version 0.8.0.
     directory.remove("ca.index");
+    for line in ["revoke carol", "client carol --renew"] {
+        directory.assert_refuses(line, "ca.index is missing");
+    }
+    // Without the first line of the list, that is the directory of version 0.8.0.
+    let list = String::from_utf8(directory.read("ca.crl")).expect("text");
+    directory.write("ca.crl", list.split_once('\n').expect("lines").1.as_bytes());
     let renewed = directory.issue("carol");
     ok(directory.run("revoke carol"));
     assert!(directory.run("revoke dave").stderr.contains("has no record"));
@@ -115,7 +120,7 @@ fn a_lost_damaged_or_older_list_readmits_nobody() {
     ok(directory.run("revoke eve"));
     assert_eq!(directory.accepted([&bob, &eve]), [false; 2]);
 
-    directory.write("ca.crl", &empty[..100]);
+    directory.write("ca.crl", &empty[..200]);
     directory.assert_refuses("revoke client", "certificates/ca.crl: it is cut off");
     directory.remove("ca.crl");
     for line in ["revoke client", "client carol"] {

@@ -1,7 +1,8 @@
 //! The directory of an authority.
 //!
 //! An authority is created only where none of its files exists, and its key is never written again. A directory that an
-//! earlier release has made lacks the index, and gets it with the next command.
+//! earlier release has made lacks the index, and gets it with the next command. From then on the list says so, which tells
+//! a lost index from one that never existed.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,13 +20,16 @@ use crate::outcome::Trouble;
 /// Base name of the authority's own files.
 pub(super) const AUTHORITY: &str = "ca";
 
+/// The first line of a list that has an index. Readers of PEM skip it.
+const HAS_INDEX: &str = "The file ca.index of the authority records all its certificates.\n";
+
 /// The flags that name the directory.
 #[derive(Args, Debug)]
 pub(super) struct Directory {
     /// Directory of the files
     #[arg(long = "directory", value_name = "DIR", default_value = "certificates")]
     pub(super) path: PathBuf,
-    /// Replace a lost or damaged ca.crl with a list of the revocations that ca.index has
+    /// Go on although ca.crl or ca.index is lost. The missing file is built from the other one
     #[arg(long)]
     new_list: bool,
 }
@@ -111,8 +115,13 @@ impl Directory {
         let path = self.index();
         match exists(&path) {
             true => Index::parse(&read(&path)?).map_err(|line| CertificateError::Index { path, line }.into()),
+            false if self.mentions_index() && !self.new_list => Err(CertificateError::LostIndex(path).into()),
             false => Ok(Index::default()),
         }
+    }
+
+    fn mentions_index(&self) -> bool {
+        read(&self.list()).is_ok_and(|text| text.starts_with(HAS_INDEX))
     }
 }
 
@@ -165,13 +174,14 @@ impl Issuer<'_> {
     /// Writes the index, and the list if it lacks a revocation.
     fn save(&mut self) -> Result<(), Trouble> {
         replace(&self.directory.index(), &self.index.to_string(), PUBLIC)?;
-        let mut is_outdated = self.list.is_none();
+        let mut is_outdated = self.list.is_none() || !self.directory.mentions_index();
         let list = self.list.get_or_insert_default();
         for serial in &self.index.revoked {
             is_outdated |= list.revoke(serial);
         }
         if is_outdated {
-            replace(&self.directory.list(), &self.authority.sign_list(list)?, PUBLIC)?;
+            let text = HAS_INDEX.to_owned() + &self.authority.sign_list(list)?;
+            replace(&self.directory.list(), &text, PUBLIC)?;
         }
         Ok(())
     }

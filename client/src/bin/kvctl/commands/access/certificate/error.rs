@@ -40,6 +40,11 @@ pub(super) enum CertificateError {
         path.display()
     )]
     Index { path: PathBuf, line: usize },
+    #[error(
+        "{} is missing, so certificates that were renewed could no longer be revoked by their name: put it back. If no copy is left, add --new-list, and revoke those certificates by their files",
+        .0.display()
+    )]
+    LostIndex(PathBuf),
     #[error("cannot use {}: {source}", path.display())]
     Unusable { path: PathBuf, source: MintError },
     #[error("{argument:?} is neither a file, nor the name of a certificate in {}", directory.display())]
