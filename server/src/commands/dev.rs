@@ -176,10 +176,11 @@ impl DevNode {
         let program = std::env::current_exe().map_err(failed)?;
         let mut command = Command::new(program);
         // The environment may describe a real node, whose cluster these nodes must not contact. Variables of etcd could
-        // keep them from starting.
+        // keep them from starting. The list of host names is the only way to reach them by another name.
         for (name, _) in std::env::vars_os() {
             let has_prefix = |prefix| name.to_string_lossy().starts_with(prefix);
-            if has_prefix(VARIABLE_PREFIX) || has_prefix("ETCD_") || name == systemd::SOCKET_VARIABLE {
+            let is_setting = has_prefix(VARIABLE_PREFIX) && name != "RAFTKV_ALLOWED_HOSTS";
+            if is_setting || has_prefix("ETCD_") || name == systemd::SOCKET_VARIABLE {
                 command.env_remove(name);
             }
         }

@@ -123,7 +123,7 @@ pub enum ConfigError {
     AccessWithoutAuthority,
     #[error(
         "without TLS, other machines could read and change all data at {addresses}: set --tls-cert, --tls-key and \
-         --tls-ca, {TRUSTED_NETWORK}{}",
+         --tls-ca, and use neither http:// in --http nor --tls-peers off, {TRUSTED_NETWORK}{}",
         if *is_every_interface { container_advice() } else { String::new() }
     )]
     OpenWithoutTls {

@@ -116,7 +116,16 @@ impl NodeContext {
     }
 
     /// Adds the size limits and the problems of files, which the replica does not know, to a description of this node.
+    /// A node that refuses all clients for lack of users is not ready.
     pub(crate) fn add_warnings(&self, response: &mut Response) {
+        if let Ok(Answer::Status(status)) = &mut response.outcome
+            && let Err(error) = self.check_exposure()
+        {
+            status.ready = false;
+            status.not_ready_because = Some(format!(
+                "this node serves no clients, and its next start fails: {error}"
+            ));
+        }
         let Ok(Answer::NodeInfo(info)) = &mut response.outcome else {
             return;
         };
@@ -135,10 +144,6 @@ impl NodeContext {
         info.warnings.extend(expiring.map(|tokens| tokens.to_string()));
         if has_users && self.tls.is_none() && !self.ports.exposure.is_trusted {
             info.warnings.push(PORT_UNPROTECTED.to_owned());
-        }
-        if let Err(error) = self.check_exposure() {
-            let warning = format!("this node serves no clients, and its next start fails: {error}");
-            info.warnings.push(warning);
         }
     }
 

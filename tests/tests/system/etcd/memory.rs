@@ -151,10 +151,11 @@ fn a_million_elements_are_refused_before_they_take_memory() {
             format!(r#"{{"key":"aw==","unknown":[{million}{{}}]}}"#),
             None,
         ),
+        // Like etcd, the gateway serves the first request, and ignores the others.
         (
             "/v3/kv/range",
             "{}".repeat(MB),
-            Some("raftkv: this method takes exactly one request"),
+            Some("etcdserver: key is not provided"),
         ),
     ] {
         assert_eq!(post(&cluster.url(0, path), &body).body["message"].as_str(), error);

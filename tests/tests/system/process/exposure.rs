@@ -128,13 +128,16 @@ impl Network {
     /// Asserts that a node refuses a stranger, and says why.
     #[track_caller]
     fn assert_closed(&self, number: u16) {
-        wait_for("a warning", Deadline::after(PATIENCE), || {
-            let status = self.kvctl_at(number, "status");
-            status
-                .stderr
+        wait_for("the reason", Deadline::after(PATIENCE), || {
+            let probe = self.curl(&format!(
+                "--cacert certificates/ca.pem https://192.0.2.1:{}/readyz",
+                8000 + number
+            ));
+            probe
+                .stdout
                 .contains(WITHOUT_USERS)
                 .then_some(())
-                .ok_or(format!("{status:?}"))
+                .ok_or(format!("{probe:?}"))
         });
         // The tunnel of the HTTP port leads only to this node.
         let at = format!(
