@@ -39,17 +39,17 @@ pub fn endpoints(typed: &[String]) -> Vec<String> {
     }
 }
 
-/// Returns the servers listed in [`ENDPOINTS_VARIABLE`], or `None` if the variable is unset or empty. clap
-/// does not read the variable, because it would show a flag that the environment sets as a required one.
+/// Returns the servers listed in [`ENDPOINTS_VARIABLE`], or `None` if the variable is unset. An empty one gives an invalid
+/// endpoint, so that a slip in a script does not select the local cluster. clap does not read the variable,
+/// because it would show a flag that the environment sets as a required one.
 #[must_use]
 pub fn endpoints_of_environment() -> Option<Vec<String>> {
     let list = std::env::var_os(ENDPOINTS_VARIABLE)?;
-    listed(&list.to_string_lossy())
+    Some(listed(&list.to_string_lossy()))
 }
 
-fn listed(list: &str) -> Option<Vec<String>> {
-    let is_set = !list.trim().is_empty();
-    is_set.then(|| list.split(',').map(trimmed).collect())
+fn listed(list: &str) -> Vec<String> {
+    list.split(',').map(trimmed).collect()
 }
 
 /// Parses one server of a list, as `HOST:PORT`, without the spaces around the commas.
@@ -355,10 +355,9 @@ mod tests {
 
     #[test]
     fn a_list_of_servers_may_have_spaces_and_an_empty_one_names_nobody() {
-        let both = Some(vec!["a:1".to_owned(), "b:2".to_owned()]);
+        let both = vec!["a:1".to_owned(), "b:2".to_owned()];
         assert_eq!(listed("a:1,b:2"), both);
         assert_eq!(listed(" a:1 , b:2 "), both);
-        assert_eq!(listed(""), None);
-        assert_eq!(listed(" "), None);
+        assert_eq!(listed(""), [""]);
     }
 }

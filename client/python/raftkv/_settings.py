@@ -59,7 +59,8 @@ def positive_seconds(name: str, seconds: float) -> float:
 def endpoints_of(endpoints: str | Sequence[str] | None, *, has_tls_files: bool) -> list[str]:
     setting = "KVCTL_ENDPOINTS=" if endpoints is None else ""
     if endpoints is None:
-        endpoints = _variable("ENDPOINTS") or LOCAL_NODES
+        # An empty variable is a slip in a script, and must not select the local cluster.
+        endpoints = os.environ.get("KVCTL_ENDPOINTS", LOCAL_NODES)
     given = endpoints.split(",") if isinstance(endpoints, str) else endpoints
     urls = [_stripped("an endpoint", url).rstrip("/") for url in given]
     if not any(urls):

@@ -97,7 +97,8 @@ export function duration(name: string, ms: number, least = 1): number {
 }
 
 function endpointsOf(options: ClientOptions): string[] {
-  const { endpoints = variable('ENDPOINTS', options) ?? LOCAL_NODES } = options;
+  // An empty variable is a slip in a script, and must not select the local cluster.
+  const { variables = process.env, endpoints = variables.KVCTL_ENDPOINTS ?? LOCAL_NODES } = options;
   const list = typeof endpoints === 'string' ? endpoints.split(',') : endpoints;
   const urls = list.map(url => url.trim().replace(/\/+$/, ''));
   if (!urls.some(Boolean)) {

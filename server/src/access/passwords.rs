@@ -513,8 +513,7 @@ mod tests {
         assert_eq!(check(&format!("{marked} \r\n"), secret), Ok(true));
         assert_eq!(check(&marked, &marked), Ok(true));
         let commented = format!("# password of the user root\n{secret}");
-        assert_eq!(check(&commented, &commented), Ok(true));
-        for line in commented.lines() {
+        for line in commented.lines().chain([&*commented]) {
             assert!(check(&commented, line).unwrap_err().contains("line break"));
         }
     }

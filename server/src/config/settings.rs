@@ -155,8 +155,13 @@ impl Settings {
             .or(fallback.filter(|_| !has(&flags, "id") && !has(&set, "id")));
         let file = path.map_or(Ok(Vec::new()), |path| file::read(path, &definitions))?;
         let has_tls = [&flags, &set, &file].iter().any(|source| has(source, "tls-cert"));
-        let is_unset =
-            |setting: &mut Setting| setting.text().is_empty() && !needs_value(&setting.name, has_tls);
+        // With neither of these, each node of a cluster would found one of its own.
+        let has_cluster = [&flags, &set, &file]
+            .iter()
+            .any(|source| ALTERNATIVES.iter().any(|name| has(source, name)));
+        let is_needed =
+            |name: &str| needs_value(name, has_tls) || (ALTERNATIVES.contains(&name) && !has_cluster);
+        let is_unset = |setting: &mut Setting| setting.text().is_empty() && !is_needed(&setting.name);
         let unset: Vec<_> = set.extract_if(.., is_unset).collect();
         let warnings = unset
             .iter()

@@ -81,6 +81,12 @@ async def invalid_settings_are_explained_without_secrets(t: Trial) -> None:
 
 
 @Scenario(OVER_HTTP)
+async def an_empty_variable_does_not_select_the_local_cluster(t: Trial) -> None:
+    error = await fails((await Driver.start(t.language, {"KVCTL_ENDPOINTS": ""})).connect(), "Invalid")
+    assert "the list of endpoints is empty" in error.message, error
+
+
+@Scenario(OVER_HTTP)
 async def the_native_endpoints_of_kvctl_get_their_exact_replacement(t: Trial) -> None:
     cases = {
         "https://node1:8080,https://node2:8080": {"KVCTL_ENDPOINTS": "node1:7001,node2:7001", "KVCTL_TLS_CA": "ca.pem"},

@@ -272,12 +272,12 @@ async def a_view_refuses_a_key_outside_of_its_range(t: Trial) -> None:
     source = """
 with client.mirror(raftkv.Range(P + "a", P + "d")) as part:
     view = part.view()
-    for read in (part.get_json, view.get, view.__contains__):
+    for read in (part.get_json, part.__contains__, view.get, view.__contains__):
         try:
             print(read(P + "b"), read(P + "d"))
         except ValueError as error:
             print(read(P + "b") or str(error).partition(": ")[2])"""
-    await prints(t, source, *[f"pass a full key of the range that begins at '{t.key('a')}'"] * 3)
+    await prints(t, source, *[f"pass a full key of the range that begins at '{t.key('a')}'"] * 4)
 
 
 @Scenario(ONCE)

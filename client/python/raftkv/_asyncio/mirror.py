@@ -65,6 +65,10 @@ class AsyncMirror:
             self._bounds.check(key)
         return record
 
+    def __contains__(self, key: Data) -> bool:
+        # Without this method, `in` would wait for an end of the views.
+        return self.get(key) is not None
+
     def get_json(self, key: Data, default: Any = None) -> Any:
         """Returns the value of a key as parsed JSON, or `default` if the key is missing."""
         record = self.get(key)

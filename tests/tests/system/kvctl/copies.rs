@@ -190,3 +190,20 @@ fn variables_that_are_set_to_nothing_are_not_set() {
         .expect("kvctl runs");
     assert!(output.status.success(), "{output:?}");
 }
+
+#[test]
+fn an_export_replaces_no_file_of_a_node_and_needs_endpoints_that_are_not_empty() {
+    let cluster = raftkv_harness::Cluster::start(1);
+    let identity = cluster.data_directory(0).join("identity");
+    let before = std::fs::read(&identity).expect("it exists");
+    let refused = cluster.kvctl().run(&["export", &identity.to_string_lossy()]);
+    assert!(
+        refused.code == Some(2) && refused.stderr.contains("data directory"),
+        "{refused:?}"
+    );
+    assert_eq!(std::fs::read(&identity).expect("it exists"), before);
+
+    let mut kvctl = std::process::Command::new(&raftkv_harness::Binaries::get().kvctl);
+    let refused = kvctl.env("KVCTL_ENDPOINTS", "").arg("export").output();
+    assert_eq!(refused.expect("it runs").status.code(), Some(2));
+}

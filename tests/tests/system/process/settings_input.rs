@@ -177,10 +177,12 @@ fn a_node_needs_no_working_directory() {
 fn an_empty_variable_is_unset_unless_that_removes_a_protection() {
     for (variables, code, expected) in [
         (
-            "RAFTKV_JOIN= RAFTKV_TLS_CA= RAFTKV_CONFIG=",
+            "RAFTKV_PEERS=node2 RAFTKV_JOIN= RAFTKV_TLS_CA= RAFTKV_CONFIG=",
             0,
             "RAFTKV_JOIN is empty and counts as not set",
         ),
+        ("RAFTKV_PEERS=", 2, "peers is empty"),
+        ("RAFTKV_JOIN=", 2, "join is empty"),
         (
             "RAFTKV_TLS_CERT=a RAFTKV_TLS_KEY=b RAFTKV_TLS_CA=",
             2,

@@ -9,6 +9,7 @@ use clap::Args;
 use raftkv_client::{Client, KeySpan, KeyValue, Lifetime, Range, Revision};
 use serde_json::json;
 
+use super::archive::confirm_outside_data;
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble, counted};
@@ -42,7 +43,7 @@ pub(crate) struct Export {
     /// Export the state right after this revision, if history still holds it
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at_revision: Option<u64>,
-    /// Export also from a server that is too old to report times to live
+    /// Also write into a data directory, or export from a server without times to live
     #[arg(long)]
     force: bool,
 }
@@ -57,6 +58,9 @@ impl Export {
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        if let Some(file) = self.file.as_ref().filter(|_| !self.force && !self.is_to_output()) {
+            confirm_outside_data(file)?;
+        }
         let client = options.client()?;
         // Counting scans the range in the cluster, so it is done only if a terminal shows the progress.
         let count = match io::stderr().is_terminal() {

@@ -88,11 +88,17 @@ fn parse_lines(text: &[u8], line_end: u8) -> Result<Parsed, SyntaxError> {
             Section::Else => otherwise.push(operation(line, &mut doubts)?),
         }
     }
-    if checks.is_empty() && then.is_empty() && otherwise.is_empty() {
+    if checks.is_empty() && (begun.contains(&Section::If) || (then.is_empty() && otherwise.is_empty())) {
+        let message = match then.is_empty() && otherwise.is_empty() {
+            true => "the text has neither a condition nor an operation",
+            false => {
+                "`if` has no condition, perhaps because a variable is unset: add one, or remove that line"
+            }
+        };
         return Err(SyntaxError {
             line: number.max(1),
             column: 1,
-            message: "the text has neither a condition nor an operation".to_owned(),
+            message: message.to_owned(),
         });
     }
     let (then, then_shapes): (Vec<_>, Vec<_>) = then.into_iter().unzip();
@@ -388,6 +394,7 @@ mod tests {
         let cases = [
             ("", 1, 1, "neither"),
             ("if\nthen\n", 3, 1, "neither"),
+            ("if\n\nthen\ndelete a\n", 5, 1, "no condition"),
             ("put k", 1, 6, "a value is missing"),
             ("put k v w", 1, 9, "nothing more"),
             ("put \"\" v", 1, 5, "the key is empty"),
