@@ -50,7 +50,11 @@ impl Site {
         let settings = settings(life);
         // Each backup writes two lines at the level info.
         let flags = Vec::from_iter(settings.iter().map(String::as_str).chain(["--log-level", "warn"]));
-        let cluster = Cluster::prepare_with(life.nodes, Links::Direct, &flags);
+        let mut cluster = Cluster::prepare_with(life.nodes, Links::Direct, &flags);
+        if life.nodes == 1 {
+            // Without peers, a single node admits no member.
+            cluster.node_mut(0).add_flags(&["--peers", "n1"]);
+        }
         let mut site = Site {
             _volume: SmallDisk::in_memory(&cluster.directory().join("data"), VOLUME_MIB)?,
             cluster,
