@@ -5,8 +5,10 @@
 //! Nodes with a hanging thread stay connected to the core, and may lead.
 
 use raftkv_core::internal::Gate;
-use raftkv_raft::{Configuration, NodeId, RoleName};
+use raftkv_protocol::NodeName;
+use raftkv_raft::{Configuration, NodeId, Raft, RoleName};
 
+use super::machine::Process;
 use super::{Happening, Micros, World};
 use crate::simulation::operators::SparesCome;
 use crate::simulation::plan::{Ending, Plan};
@@ -333,6 +335,13 @@ impl World {
                 self.settling = None;
                 return self.settle_with(core);
             }
+            (Some(_), _) if self.now >= until && self.voter_with_absent_peer(&core).is_some() => {
+                let voter = self.voter_with_absent_peer(&core).expect("it waits");
+                self.machines[voter].peers = Some(NodeSet::of(&core));
+                self.kill(voter, Remains::PageCache, 0);
+                self.settling = None;
+                return self.settle_with(core);
+            }
             (Some(_), _) if self.now >= until && self.has_no_successor() => {
                 self.end_hangs();
                 self.settling = None;
@@ -399,6 +408,26 @@ impl World {
                     .any(|slot| self.network.is_cut(leader, *slot) || self.network.is_cut(*slot, leader))
         };
         self.is_led_from_outside(core) && (is_bad && has_committed || self.leader().is_some_and(is_stranded))
+    }
+
+    /// Returns the only voter if it does not lead, and its `--peers` has a machine outside the core that is no member. It waits
+    /// for that machine (R164), so an operator takes it off the list (docs/operations/members.md).
+    fn voter_with_absent_peer(&self, core: &[usize]) -> Option<usize> {
+        let is_absent = |name: &NodeName| {
+            let mut outside = self
+                .machines
+                .iter()
+                .filter(|machine| !core.contains(&machine.slot));
+            outside.any(|machine| machine.name == *name && !self.is_member(machine.slot))
+        };
+        let waits = |process: &Process| {
+            let is_alone =
+                |raft: &Raft| raft.configuration().voters.iter().eq([&raft.id()]) && raft.leader().is_none();
+            let mut peers = process.node.settings().introduction.peers.iter();
+            process.node.raft().is_some_and(is_alone) && peers.any(|(name, _)| is_absent(name))
+        };
+        let mut slots = core.iter().copied();
+        slots.find(|slot| self.machines[*slot].process.as_ref().is_some_and(waits))
     }
 
     fn has_slow_link(&self) -> bool {
