@@ -143,7 +143,14 @@ export class Transport {
     try {
       const answered = once(outgoing, 'response');
       // Nothing is sent before `end`. Until then, `answered` brings the errors of the connection.
-      await Promise.race([answered, this.#connect(outgoing, route, limitMs)]);
+      await Promise.race([answered, this.#connect(outgoing, route)]);
+      if (!route.isProbe) {
+        // The first survey has a limit of its own. A short attempt would end before it, and leave a node that answers.
+        const isSurveying = this.#home.isNew && this.endpoints.length > 1;
+        if (isSurveying) clearTimeout(timer);
+        await Promise.race([answered, this.#home.admit(route.endpoint, outgoing.socket!, limitMs)]);
+        if (isSurveying) timer = arm();
+      }
       isSent = true;
       outgoing.end(text);
       const [response] = (await answered) as [http.IncomingMessage];
@@ -176,8 +183,8 @@ export class Transport {
     }
   }
 
-  /** Resolves when the request has a connection that it may use. */
-  async #connect(outgoing: http.ClientRequest, route: Route, limitMs: number): Promise<void> {
+  /** Resolves when the request has a connection. */
+  async #connect(outgoing: http.ClientRequest, route: Route): Promise<void> {
     const [socket] = (await once(outgoing, 'socket')) as [Socket];
     route.address = socket.remoteAddress;
     if (socket.connecting) {
@@ -185,7 +192,6 @@ export class Transport {
       socket.once('connect', () => (route.address = socket.remoteAddress));
       await once(socket, route.endpoint.isTls ? 'secureConnect' : 'connect');
     }
-    if (!route.isProbe) await this.#home.admit(route.endpoint, socket, limitMs);
   }
 
   #headers({ body, idempotencyKey, isKeyNamed, lastEventId }: Request): http.OutgoingHttpHeaders {

@@ -66,5 +66,6 @@ async def a_migration_keeps_the_password_of_etcd_private(t: Trial) -> None:
     source = [f"--from-etcd={await proxy.off_loopback()}", "--etcd-user=root:s3cret"]
     target = f"--endpoints={(await other_cluster()).listeners[0]}"
     migration = await start(BINARIES / "kvctl", target, "migrate", *source, stderr=asyncio.subprocess.PIPE)
-    assert b"--trusted-network" in (await migration.communicate())[1] and migration.returncode
+    _, errors = await migration.communicate()
+    assert b"--trusted-network" in errors and migration.returncode, errors
     assert proxy.count("s3cret") == 0

@@ -68,13 +68,13 @@ async def an_undo_that_stops_halfway_says_how_to_complete_it(t: Trial) -> None:
 
 
 @Scenario(ONCE)
-async def the_undo_of_a_key_that_looks_like_a_prefix_warns(t: Trial) -> None:
+async def the_undo_of_a_key_that_looks_like_a_prefix_is_refused(t: Trial) -> None:
     source = """
 key = P + "u/"
 client.set(key, "")
 try:
     client.undo(key)
-except DeprecationWarning as warning:
-    print("write Prefix" in str(warning))
+except ValueError as error:
+    print("Prefix(" in str(error) and "Key(" in str(error))
 print(client.undo(raftkv.Range(key, key + chr(0))).actions == {key: "delete"})"""
     await prints(t, source, "True", "True")

@@ -2,7 +2,8 @@
 
 use std::error::Error;
 use std::fs::File;
-use std::io::Write;
+use std::io::{self, Write};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -179,10 +180,13 @@ impl Dialler {
     }
 
     async fn open(&self, address: &str, addresses: &Addresses) -> Result<Channel, Box<dyn Error>> {
-        let tcp = addresses.race(TcpStream::connect).await?;
-        if self.user.is_some() && self.tls.is_none() && !self.trust.covers(tcp.peer_addr()?.ip()) {
-            return Err(EXPOSED_PASSWORD.into());
-        }
+        let connect = |socket: SocketAddr| async move {
+            match self.user.is_some() && self.tls.is_none() && !self.trust.covers(socket.ip()) {
+                true => Err(io::Error::other(EXPOSED_PASSWORD)),
+                false => TcpStream::connect(socket).await,
+            }
+        };
+        let tcp = addresses.race(connect).await?;
         tcp.set_nodelay(true)?;
         // One type for both streams, because HTTP/2 is compiled again for each type.
         let (stream, scheme) = match &self.tls {
