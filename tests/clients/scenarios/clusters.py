@@ -139,7 +139,7 @@ async def kvctl_refuses_a_reused_address_but_shows_its_status(t: Trial) -> None:
     commands = [
         ["set", t.key("a"), "1"],
         ["export"],
-        ["backup", WORK / t.name],
+        ["backup", str(WORK / t.name)],
         ["member", "list"],
         ["scrub", "status"],
     ]

@@ -189,7 +189,8 @@ fn preferring() -> Scenario {
 
 fn growing() -> Scenario {
     let from_us = 200_000;
-    let mut plan = swept_plan(3, LENGTH_US, (from_us, from_us + 500_000), &[0, 1, 2]);
+    // The first node hears its peers, elects itself, and admits them when they speak again.
+    let mut plan = swept_plan(3, LENGTH_US, (from_us, from_us + 1_000_000), &[0, 1, 2]);
     plan.operators.spares = 2;
     plan.operators.spares_come = SparesCome::Named;
     let mut steps = operations(50_000, 40, 3);
