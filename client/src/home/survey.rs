@@ -38,6 +38,7 @@ pub(super) enum Doubt {
 
 /// A line for each cluster with the flag that selects it. Each line begins with a line break.
 #[must_use]
+#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "only kvctl gets it"))]
 pub fn described(clusters: &Clusters) -> String {
     let line = |(cluster, endpoints): (_, &Vec<String>)| {
         format!("\n  cluster {cluster}: --endpoints {}", endpoints.join(","))
