@@ -178,7 +178,7 @@ recipes_after_an_outage() {
         says "$language-instance" 'not registered: *'
         says "$language-candidate" "$language is a candidate again"
     done
-    start_server node1 --id node1 --http :8080 --tls-ca certificates/ca.pem \
+    start_server node1 --id node1 --http :8080 --advertise-http 127.0.0.9:8080 --tls-ca certificates/ca.pem \
         --tls-cert certificates/node1.pem --tls-key certificates/node1.key
     eventually has_keys service/mail/ 3
     eventually has_keys scheduler/ 3
