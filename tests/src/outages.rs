@@ -11,7 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use raftkv_harness::proxy::Network;
-use raftkv_harness::{Deadline, HttpClient, NODE_NAMES, Node, NodeFlags, PortBlock, Reply, wait_for};
+use raftkv_harness::{
+    Certificates, Deadline, HttpClient, NODE_NAMES, Node, NodeFlags, PortBlock, Reply, wait_for,
+};
 use raftkv_protocol::NodeId;
 use tempfile::TempDir;
 
@@ -88,7 +90,7 @@ pub struct Store {
     pub(crate) program: Program,
     pub(crate) nodes: Vec<Node>,
     pub(crate) network: Network,
-    _ports: PortBlock,
+    ports: PortBlock,
     directory: TempDir,
 }
 
@@ -104,14 +106,44 @@ impl Store {
 
     /// Like [`Store::start`], with more flags for each node.
     pub(crate) fn start_with(program: Program, parent: &Path, more: &[&str]) -> Store {
+        Store::start_adjusted(program, parent, |node, _| node.add_flags(more))
+    }
+
+    /// Like [`Store::start`], but each node also serves clients with TLS, at [`Store::tls_port`].
+    pub(crate) fn start_with_tls(program: Program, parent: &Path, certificates: &Certificates) -> Store {
+        let (addresses, certificate, key, more) = match program {
+            Program::Raftkv(_) => ("--http", "--tls-cert", "--tls-key", &["--tls-peers", "off"][..]),
+            Program::Etcd(_) => ("--listen-client-urls", "--cert-file", "--key-file", &[][..]),
+        };
+        Store::start_adjusted(program, parent, |node, tls_port| {
+            let urls = format!("{},https://127.0.0.1:{tls_port}", node.url(""));
+            node.remove_flag(addresses);
+            node.add_flags(&[addresses, &urls]);
+            node.add_flags(&[
+                certificate,
+                &certificates.path("node.pem"),
+                key,
+                &certificates.path("node.key"),
+            ]);
+            node.add_flags(more);
+        })
+    }
+
+    pub(crate) fn tls_port(&self, node: usize) -> u16 {
+        self.ports.port(2 * NODES + node)
+    }
+
+    /// `adjust` gets each node before its start, with its port for TLS.
+    fn start_adjusted(program: Program, parent: &Path, adjust: impl Fn(&mut Node, u16)) -> Store {
         let ports = PortBlock::take().unwrap_or_else(|error| panic!("{error}"));
         let directory = tempfile::tempdir_in(parent).expect("a temporary directory");
         let peer_ports: Vec<u16> = (0..NODES).map(|node| ports.port(NODES + node)).collect();
         let network = Network::start(&peer_ports).expect("proxies on free ports");
         let node = |node: usize| {
             let flags = flags(&program, node, (ports.port(node), peer_ports[node]), &network);
+            let tls_port = ports.port(2 * NODES + node);
             let mut node = Node::new(flags, directory.path());
-            node.add_flags(more);
+            adjust(&mut node, tls_port);
             node
         };
         let nodes = (0..NODES).map(node).collect();
@@ -119,7 +151,7 @@ impl Store {
             program,
             nodes,
             network,
-            _ports: ports,
+            ports,
             directory,
         };
         (0..NODES).for_each(|node| store.start_node(node));

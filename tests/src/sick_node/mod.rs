@@ -10,12 +10,14 @@
 //! figures.rs   what a client has noticed
 //! bounds.rs    the fixed bounds of clients that can move
 //! verdict.rs   compares the two stores
+//! giving_up/   a second matrix, of clients that give up and continue at another node
 //! ```
 
 mod balancer;
 mod bounds;
 mod clients;
 mod figures;
+pub mod giving_up;
 mod patient;
 mod process;
 mod rows;

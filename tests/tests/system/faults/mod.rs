@@ -9,6 +9,7 @@
 mod catch_up;
 mod distance;
 mod gate;
+mod giving_up;
 mod hanging_syncs;
 mod kill9;
 mod partitions;

@@ -66,8 +66,12 @@ impl Connection {
     }
 
     pub(crate) fn ask(&mut self, id: u64, request: &Request) {
+        self.ask_within(id, request, 5000);
+    }
+
+    pub(crate) fn ask_within(&mut self, id: u64, request: &Request, timeout_ms: u32) {
         let mut out = BytesMut::new();
-        encode_request(&mut out, RequestId(id), 5000, request);
+        encode_request(&mut out, RequestId(id), timeout_ms, request);
         self.send(&out);
     }
 
@@ -87,7 +91,7 @@ impl Connection {
     }
 }
 
-fn put(key: &str, value: &[u8]) -> Request {
+pub(crate) fn put(key: &str, value: &[u8]) -> Request {
     let command = Command::Put {
         key: key.as_bytes(),
         value,

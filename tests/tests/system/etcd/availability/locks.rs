@@ -122,3 +122,65 @@ fn a_repeated_call_that_is_cancelled_leaves_the_queue() {
         assert_eq!(next_change(&mut queue).await, EventType::Delete);
     });
 }
+
+/// Both calls have reached the leader, so neither can be cancelled.
+#[test]
+fn a_lock_is_free_after_two_calls_that_were_given_up_at_a_slow_leader() {
+    let (cluster, leader, follower) = start_with_proxies("60000");
+    block_on(async {
+        let (healthy, deaf) = (
+            Etcd::of(&cluster, leader).await,
+            Etcd::of(&cluster, follower).await,
+        );
+        let lease = deaf.grant().await;
+        let mut queue = healthy
+            .watch(message!(WatchCreateRequest {
+                key: "k/",
+                range_end: "k0"
+            }))
+            .await;
+        cluster.network().cut(leader, follower);
+        let calls = [deaf.lock(lease), deaf.lock(lease)];
+        assert_eq!(next_change(&mut queue).await, EventType::Put);
+        calls.iter().for_each(tokio::task::JoinHandle::abort);
+        // The node reads this call after the cancellations.
+        deaf.call::<Done>("Maintenance/Status", Empty {}).await.unwrap();
+        cluster.network().heal();
+        assert_eq!(next_change(&mut queue).await, EventType::Delete);
+        in_time(healthy.lock(healthy.grant().await))
+            .await
+            .unwrap()
+            .unwrap();
+    });
+}
+
+#[test]
+fn a_call_that_a_later_one_has_overtaken_keeps_the_value_of_that_one() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        let (holder, mut queue) = etcd.hold_lock().await;
+        let (lease, mut calls) = (etcd.grant().await, Vec::new());
+        for value in ["old", "new"] {
+            let (channel, request) = (
+                etcd.0.clone(),
+                message!(CampaignRequest {
+                    name: "k",
+                    lease: lease,
+                    value: value
+                }),
+            );
+            calls.push(tokio::spawn(async move {
+                channel
+                    .call::<CampaignResponse>("/v3electionpb.Election/Campaign", &request)
+                    .await
+            }));
+            assert_eq!(next_change(&mut queue).await, EventType::Put);
+        }
+        etcd.call::<Done>("Lease/LeaseRevoke", holder).await.unwrap();
+        for call in calls {
+            in_time(call).await.unwrap().unwrap();
+        }
+        assert_eq!(etcd.range(filled()).await.kvs[0].value, "new");
+    });
+}

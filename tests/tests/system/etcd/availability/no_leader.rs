@@ -1,7 +1,7 @@
 //! A node that merely lacks a leader treats the clients of the etcd API as etcd does.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -33,10 +33,20 @@ fn cut_off(cluster: &Cluster, node: usize) {
 
 /// Sends a call of the gateway, and returns its connection.
 fn begin_json(cluster: &Cluster, node: usize, path: &str, body: &str) -> BufReader<TcpStream> {
+    begin_json_with(cluster, node, (path, ""), body)
+}
+
+/// The same with further header fields.
+fn begin_json_with(
+    cluster: &Cluster,
+    node: usize,
+    (path, fields): (&str, &str),
+    body: &str,
+) -> BufReader<TcpStream> {
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).expect("connects");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     let head = format!(
-        "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}",
+        "POST {path} HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {}",
         body.len()
     );
     write!(stream, "{head}\r\n\r\n{body}").expect("sent");
@@ -269,30 +279,34 @@ fn a_write_whose_client_has_given_up_is_never_applied() {
     });
 }
 
+/// Some clients send a deadline that has just passed in this form.
 #[test]
-fn a_paused_node_drops_the_calls_of_the_gateway_that_were_given_up_meanwhile() {
-    let mut cluster = start_nodes(1);
-    assert_eq!(cluster.set(0, "k", "first").status, 200);
-    cluster.node_mut(0).pause();
-    let given_up = begin_json(&cluster, 0, "/v3/kv/put", r#"{"key":"aw=="}"#);
-    // This client behaves like `nc -N`.
-    let mut waiting = begin_json(&cluster, 0, "/v3/kv/put", r#"{"key":"b3RoZXI="}"#);
-    waiting.get_ref().shutdown(Shutdown::Write).unwrap();
-    let client_timeout = Some(Duration::from_millis(300));
-    given_up.get_ref().set_read_timeout(client_timeout).unwrap();
-    given_up.get_ref().peek(&mut [0]).unwrap_err();
-    // The node sees the same as after a close, and the test still learns when it has dealt with the call.
-    given_up.get_ref().shutdown(Shutdown::Write).unwrap();
-    given_up.get_ref().set_read_timeout(Some(PATIENCE)).unwrap();
-
-    cluster.node_mut(0).resume();
-    assert!(next_json(&mut waiting).contains("revision"));
-    assert_eq!(given_up.lines().map_while(Result::ok).count(), 0);
-    assert_eq!(cluster.get(0, "k").body["value"], "first");
+fn a_time_out_of_zero_is_over_in_grpc_and_no_limit_in_the_gateway() {
+    let cluster = start_nodes(1);
+    block_on(async {
+        let etcd = Etcd::of(&cluster, 0).await;
+        for zero in ["0n", "0m"] {
+            let late = etcd.with_deadline(zero);
+            let put = late.call::<Done>("KV/Put", put_request("k late")).await;
+            assert_eq!(put.unwrap_err().code, Code::DeadlineExceeded);
+            let lock = late.lock(etcd.grant().await).await.unwrap();
+            assert_eq!(lock.unwrap_err().code, Code::DeadlineExceeded);
+        }
+        let mut json = begin_json_with(
+            &cluster,
+            0,
+            ("/v3/kv/put", "Grpc-Timeout: 0n\r\n"),
+            r#"{"key":"aw=="}"#,
+        );
+        let mut status = String::new();
+        json.read_line(&mut status).unwrap();
+        assert!(status.contains(" 200 "), "{status}");
+        assert_eq!(etcd.range(filled()).await.count, 1);
+    });
 }
 
 #[test]
-fn a_write_that_a_former_leader_has_lost_goes_to_the_new_one() {
+fn a_write_that_a_former_leader_has_lost_fails_so_that_the_go_client_repeats_it() {
     let (cluster, leader, follower) = start_with_proxies(LONG);
     block_on(async {
         let (old, other) = (
@@ -307,9 +321,10 @@ fn a_write_that_a_former_leader_has_lost_goes_to_the_new_one() {
             other.put("other", "").await;
             cluster.network().heal();
         };
-        tokio::join!(biased; in_time(old.put("k", "v")), in_time(overwrite));
-        let kvs = other.range(filled()).await.kvs;
-        assert_eq!(Vec::from_iter(kvs.iter().map(|kv| kv.version)), [1]);
+        let lost = old.call::<Done>("KV/Put", put_request("k"));
+        let (lost, ()) = tokio::join!(biased; in_time(lost), in_time(overwrite));
+        assert_eq!(lost.unwrap_err().message, "context deadline exceeded");
+        assert_eq!(other.range(filled()).await.count, 0);
     });
 }
 
