@@ -117,21 +117,6 @@ impl Delivery {
     }
 }
 
-/// Returns whether the other side has ended the connection, and has done so at least `wait` after it sent its last data. Only
-/// the kernel of Linux answers. It knows both times, also if this process has not run meanwhile.
-pub(crate) fn has_left_after(stream: &TcpStream, wait: Duration) -> bool {
-    #[cfg(target_os = "linux")]
-    if uses_linux_features() {
-        const CLOSE_WAIT: u8 = 8;
-        return tcp_info(stream).is_ok_and(|info| {
-            // The end arrives with an acknowledgement, and without data.
-            let waited_ms = info.tcpi_last_data_recv.saturating_sub(info.tcpi_last_ack_recv);
-            info.tcpi_state == CLOSE_WAIT && Duration::from_millis(waited_ms.into()) >= wait
-        });
-    }
-    false
-}
-
 #[cfg(target_os = "linux")]
 fn tcp_info(stream: &TcpStream) -> io::Result<libc::tcp_info> {
     use std::os::fd::AsRawFd;

@@ -36,6 +36,8 @@ pub enum Reason {
     /// An earlier attempt of the request has run, but the store has not kept its result. No retry changes that.
     /// The request need not have written anything: it can be a transaction whose conditions did not hold.
     ResultNotKept,
+    /// A leader had taken this write, and has lost it together with its leadership.
+    LostByLeader,
 }
 
 impl Reason {
@@ -63,6 +65,7 @@ impl Reason {
             Reason::TokenFromFile => "; the token file is read again for each new connection",
             Reason::ReadError => "(os error 5)",
             Reason::ResultNotKept => "its result was too large to keep",
+            Reason::LostByLeader => "leadership changed and",
         }
     }
 
@@ -91,6 +94,7 @@ impl Reason {
             ErrorCode::Overloaded => &[Reason::RateLimit, Reason::WatchLimit],
             ErrorCode::PermissionDenied => &[Reason::TokenFromFile],
             ErrorCode::OutcomeUnknown => &[Reason::ResultNotKept],
+            ErrorCode::NoLeader => &[Reason::LostByLeader],
             _ => &[],
         };
         // The code of these depends on the request.
@@ -140,6 +144,15 @@ impl Reason {
              it did and, for a transaction, which branch ran; {end}"
         );
         Failure::new(ErrorCode::OutcomeUnknown, message)
+    }
+
+    /// The message for [`Reason::LostByLeader`].
+    #[must_use]
+    pub fn lost_by_leader(how: &str) -> String {
+        format!(
+            "{} {how}: it was not applied and never will be",
+            Reason::LostByLeader.text()
+        )
     }
 
     /// The message for [`Reason::VersionTooLow`].

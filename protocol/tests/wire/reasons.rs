@@ -49,6 +49,13 @@ fn each_failure_is_recognised_as_its_reason() {
     for (failure, reason) in [
         (Failure::new(ErrorCode::NotServing, DAMAGED), Reason::Damaged),
         (Failure::new(ErrorCode::NoLeader, DAMAGED), Reason::Damaged),
+        (
+            Failure::new(
+                ErrorCode::NoLeader,
+                "leadership changed and another entry replaced this write in the log: it was not applied and never will be",
+            ),
+            Reason::LostByLeader,
+        ),
         (Reason::outdated_rights(), Reason::OutdatedRights),
         (Reason::written_twice(), Reason::WrittenTwice),
         (Reason::rate_limit(&limit), Reason::RateLimit),

@@ -66,7 +66,7 @@ impl Call {
         };
         let login = login.inspect_err(|status| count.code = status.code)?;
         let requires_leader = fields.get(has_leader).is_some_and(|value| value == "true");
-        let ending = Ending::new(encoding, method.method, fields);
+        let ending = Ending::new(encoding, method.method, &request);
         let meter = login.meter().filter(|_| is_limited(method));
         let session = Session {
             service: service.for_client(
@@ -118,6 +118,9 @@ impl Call {
                 Ok(request) => request,
                 Err(status) => return self.reply.refuse(&status),
             };
+            if ending.has_deadline_passed() {
+                return self.reply.refuse(&errors::DEADLINE_EXCEEDED);
+            }
             // A call that waits for a lock must not make others wait for memory.
             let held = (!ending.is_endless).then_some(held);
             let ended = ending

@@ -200,14 +200,18 @@ async fn leader_at(session: &Session, name: &[u8], revision: i64) -> Result<Lead
 
 /// A transaction that runs `then` if the participant's key still exists.
 fn if_present<'a>(own: &'a LeaderKey, then: Vec<Op<'a>>) -> Txn<'a> {
-    let test = Test::CreateRevision(Relation::Equal, Revision(own.rev.cast_unsigned()));
     Txn {
-        compare: vec![Compare {
-            keys: Keys::One(&own.key),
-            test,
-        }],
+        compare: vec![created_at(&own.key, own.rev)],
         then,
         otherwise: Vec::new(),
+    }
+}
+
+/// The condition that a key was created at this revision; with 0, that it does not exist.
+fn created_at(key: &[u8], revision: i64) -> Compare<'_> {
+    Compare {
+        keys: Keys::One(key),
+        test: Test::CreateRevision(Relation::Equal, Revision(revision.cast_unsigned())),
     }
 }
 

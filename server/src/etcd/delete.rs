@@ -40,20 +40,14 @@ async fn delete_at_version_1(session: &Session, request: DeleteRangeRequest) -> 
     let keys = records::keys(&request.key, &request.range_end);
     match delete(session, keys, &request, &mut response).await {
         Err(status) if errors::is_too_large(&status) && matches!(keys, Keys::Range { .. }) => {
-            // A task of its own completes the delete if the call ends.
-            let task = session
-                .service
-                .settings
-                .stop
-                .spawn(delete_in_portions(session.clone(), request));
-            task.await.map_err(|_| errors::TIMED_OUT)?
+            delete_in_portions(session, request).await
         }
         outcome => outcome.map(|()| response),
     }
 }
 
 /// Deletes a range that exceeds the limits of a transaction, with one revision for each portion.
-async fn delete_in_portions(session: Session, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
+async fn delete_in_portions(session: &Session, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
     let whole = deletion(records::keys(&request.key, &request.range_end), &request);
     let reader = session.preparing(&Command::Txn(whole))?;
     let mut rest = records::span(&request.key, &request.range_end);
@@ -67,7 +61,7 @@ async fn delete_in_portions(session: Session, request: DeleteRangeRequest) -> Re
             .sum();
         counted = sum.prev_kvs.len();
         held.resize(held.bytes() + bytes).await;
-        match delete_portion((&session, &reader), &rest, &request, &mut sum).await {
+        match delete_portion((session, &reader), &rest, &request, &mut sum).await {
             Ok(Some(end)) => (rest.from, failures) = (end, 0),
             Ok(None) if is_sum_known => return Ok(sum),
             Err(status) if errors::is_transient(&status) && failures < PORTION_RETRIES => {

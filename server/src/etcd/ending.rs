@@ -4,7 +4,7 @@
 use std::sync::Once;
 use std::time::Duration;
 
-use axum::http::HeaderMap;
+use axum::http::Request;
 use raftkv_etcd::{Code, Status};
 use tokio::time::Instant;
 
@@ -26,6 +26,10 @@ pub(crate) fn is_waiting_call(path: &str) -> bool {
     path.starts_with("/v3") && (path.ends_with("/lock/lock") || path.ends_with("/election/campaign"))
 }
 
+/// The time at which a call has arrived, if it has waited since. It is an extension of the request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Arrival(pub(crate) Instant);
+
 /// The reasons that apply to one call.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Ending {
@@ -39,23 +43,29 @@ pub(super) struct Ending {
 }
 
 impl Ending {
-    pub(super) fn new(encoding: Encoding, method: &str, fields: &HeaderMap) -> Ending {
+    pub(super) fn new<B>(encoding: Encoding, method: &str, request: &Request<B>) -> Ending {
         let is_endless = match method {
             "Lock" | "Campaign" | "Observe" | "Watch" => true,
             "LeaseKeepAlive" => encoding == Encoding::Grpc,
             _ => false,
         };
-        let timeout = fields.get("grpc-timeout").and_then(|text| {
+        let timeout = request.headers().get("grpc-timeout").and_then(|text| {
             let timeout = timeout(text.as_bytes());
             if timeout.is_none() {
                 warn_of_invalid_timeout();
             }
             timeout
         });
-        // etcd's gateway reads zero as no time-out.
-        let timeout = timeout.filter(|timeout| !timeout.is_zero());
+        // etcd's gateway reads zero as no time-out. In gRPC it is a deadline that has just passed.
+        let timeout = timeout.filter(|timeout| encoding == Encoding::Grpc || !timeout.is_zero());
+        let arrival = || {
+            request
+                .extensions()
+                .get()
+                .map_or_else(Instant::now, |Arrival(at)| *at)
+        };
         Ending {
-            deadline: timeout.and_then(|timeout| Instant::now().checked_add(timeout)),
+            deadline: timeout.and_then(|timeout| arrival().checked_add(timeout)),
             is_endless,
             is_watch: method == "Watch",
             is_renewing: is_endless && method == "LeaseKeepAlive",
@@ -68,10 +78,13 @@ impl Ending {
         self.deadline.filter(|_| !self.is_endless)
     }
 
+    pub(super) fn has_deadline_passed(&self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+
     /// Names the client's deadline if that is why a request has timed out.
     pub(super) fn explain(&self, status: Status) -> Status {
-        let has_passed = self.deadline.is_some_and(|deadline| deadline <= Instant::now());
-        match has_passed && errors::is_transient(&status) {
+        match self.has_deadline_passed() && errors::is_transient(&status) {
             true => DEADLINE_EXCEEDED,
             false => status,
         }

@@ -65,7 +65,7 @@ mod watch;
 mod websocket;
 
 pub(crate) use call::token;
-pub(crate) use ending::is_waiting_call;
+pub(crate) use ending::{Arrival, is_waiting_call};
 pub(crate) use methods::{Route, method_names};
 pub(crate) use peer_pages::{PeerPage, peer_page};
 use raftkv_etcd::VERSION;

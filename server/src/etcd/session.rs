@@ -590,20 +590,11 @@ impl Session {
             .map_err(|failure| self.refusal(kind, failure))
     }
 
+    /// Runs a write. One that a change of the leader has lost is left to the client, which alone knows whether it still wants it.
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
-        let deadline = Instant::now() + self.service.timeout();
-        let outcome = loop {
-            let outcome = match self.needs {
-                Some(_) => Box::pin(self.write_across_changes(command)).await,
-                None => self.ask(self.request(command)?).await,
-            };
-            // A leader that wakes from a pause puts the waiting writes into its log, and then learns that its successor has
-            // overwritten them. Such a write was not applied, so a patient one goes to the new leader.
-            let is_unapplied = matches!(&outcome, Err(status) if *status == errors::DEADLINE_EXCEEDED);
-            if !is_unapplied || Instant::now() + RETRY_PAUSE >= deadline {
-                break outcome;
-            }
-            Box::pin(tokio::time::sleep(RETRY_PAUSE)).await;
+        let outcome = match self.needs {
+            Some(_) => Box::pin(self.write_across_changes(command)).await,
+            None => self.ask(self.request(command)?).await,
         };
         match outcome {
             Err(status) if status == errors::PERMISSION_DENIED => {}

@@ -6,7 +6,7 @@
 //! connection for ever and do not repeat a write that meets its end.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
@@ -34,6 +34,8 @@ pub(super) struct Activity {
     state: AtomicU64,
     /// The signal for the endless answer that is being sent.
     client: Mutex<ClientEnd>,
+    /// Set at the end of the client's input, to the time since its last byte.
+    pub(super) silence_before_end: OnceLock<Duration>,
     pub(super) breaking: Breaking,
     /// Signals that an HTTP/2 connection has lost its slot.
     pub(super) displaced: Notify,
@@ -60,6 +62,8 @@ const ASKED: u8 = 2;
 const ANSWERED: u8 = 3;
 /// An endless answer is being sent, and the client has sent nothing more.
 const ENDLESS: u8 = 4;
+/// The request can change something, has no answer yet, and the client has sent nothing more.
+const WRITING: u8 = 5;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct State {
@@ -102,6 +106,7 @@ impl Activity {
             began,
             state: AtomicU64::new(State::default().pack()),
             client: Mutex::default(),
+            silence_before_end: OnceLock::new(),
             breaking: Breaking::default(),
             displaced: Notify::new(),
         }
@@ -156,9 +161,23 @@ impl Activity {
         self.update(|state| state.stage = ENDLESS);
     }
 
-    /// Is it necessary to check whether the client still sends?
+    /// The request of HTTP/1 can change something, so it matters whether its client leaves.
+    pub(super) fn begin_write(&self) {
+        self.update(|state| state.stage = WRITING);
+    }
+
+    /// The head of the answer to such a request is ready.
+    pub(super) fn end_write(&self) {
+        self.update(|state| state.stage = ASKED);
+    }
+
     pub(super) fn is_endless(&self) -> bool {
         self.state().stage == ENDLESS
+    }
+
+    /// Is it necessary to check whether the client still sends?
+    pub(super) fn awaits_end(&self) -> bool {
+        matches!(self.state().stage, ENDLESS | WRITING)
     }
 
     /// The client has shut down its sending side.

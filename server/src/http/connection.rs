@@ -29,16 +29,18 @@ use super::breaking::Breaking;
 use super::coalesced::Coalesced;
 use super::content;
 use super::counts::Counts;
+use super::early_calls::EarlyCalls;
 use super::error::HttpError;
 use super::executor::{Executor, with_requests};
 use super::foreign_page;
 use super::gate;
+use super::giving_up::GivingUp;
 use super::host::AllowedHosts;
 use super::pacing::Pacing;
 use super::services::Services;
 use super::tls::Transport;
 use crate::access::Caller;
-use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade, is_waiting_call};
+use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade};
 use crate::runtime::{Stop, StopGuard, Transfer, Visit, when_woken};
 
 /// Time that an HTTP/1 connection stays open after a stop or the gate has sent it away. A request that is on its way gets an answer
@@ -76,12 +78,12 @@ pub(super) struct Connection {
 impl Connection {
     /// Answers the requests of one connection until it or the server ends.
     pub(super) async fn run(self, stream: Box<dyn Transport>, credentials: Caller) -> io::Result<()> {
-        let (stream, visit) = match self.services.gate() {
+        let (stream, visit, early_calls) = match self.services.gate() {
             Some(gate) => {
-                let (stream, visit) = gate::admit(stream, gate, &self.stop).await?;
-                (stream, Some(visit))
+                let admitted = gate::admit(stream, gate, &self.stop).await?;
+                (admitted.stream, Some(admitted.visit), admitted.early_calls)
             }
-            None => (stream, None),
+            None => (stream, None, None),
         };
         let transfer = Transfer::default();
         let too_slow = pin!(transfer.too_slow(self.client.0));
@@ -92,7 +94,7 @@ impl Connection {
             self.counts,
             (self.activity.clone(), transfer.clone()),
             (self.stop, visit.clone(), after_upgrade.clone()),
-            self.hosts,
+            (self.hosts, early_calls),
         );
         let activity = self.activity;
         let stream = TokioIo::new(NotedStream {
@@ -100,6 +102,7 @@ impl Connection {
             activity: activity.clone(),
             transfer: transfer.clone(),
             ahead: None,
+            last_byte: Instant::now(),
             filter: AuthorityFilter::default(),
             silence: self.longest_silence.map(Silence::new),
         });
@@ -190,9 +193,10 @@ fn noted(
     counts: Counts,
     (activity, transfer): (Arc<Activity>, Transfer),
     (stop, visit, after_upgrade): (Stop, Option<Visit>, AfterUpgrade),
-    hosts: Option<Arc<AllowedHosts>>,
+    (hosts, early_calls): (Option<Arc<AllowedHosts>>, Option<EarlyCalls>),
 ) -> impl Service<Request<Incoming>, Response = Response<NotedBody>, Error = BoxError, Future: Send + 'static>
 {
+    let node = Arc::new(services.node().clone());
     service_fn(move |mut request: Request<Incoming>| {
         if request.version() == Version::HTTP_2 {
             add_host(&mut request);
@@ -202,13 +206,12 @@ fn noted(
         if is_upgrade {
             request.extensions_mut().insert(after_upgrade.clone());
         }
-        let mut waiter = (!is_upgrade && is_waiting_call(request.uri().path())).then(ClientEnd::default);
-        if let Some(waiter) = &waiter {
-            activity.begin_endless_answer(waiter.clone());
+        if let Some(arrival) = early_calls.as_ref().and_then(EarlyCalls::next) {
+            request.extensions_mut().insert(arrival);
         }
-        let may_wait =
-            waiter.is_none() && !activity.is_multiplexed() && request.uri().path().starts_with("/v3");
-        let mut waits = may_wait.then(|| Box::pin(gate::waits_for_leader(services.node().clone())));
+        let mut giving_up = (!is_upgrade)
+            .then(|| GivingUp::of(&request, &activity, &node))
+            .flatten();
         let is_sent_away = || !is_upgrade && visit.as_ref().is_some_and(Visit::must_end);
         let is_last = !activity.is_multiplexed() && (stop.has_begun() || is_sent_away());
         let reset = visit
@@ -232,19 +235,13 @@ fn noted(
             let mut polls = 0_u8;
             let mut response = poll_fn(|context| {
                 polls = polls.saturating_add(1);
-                if waits
-                    .take_if(|waits| waits.as_mut().poll(context).is_ready())
-                    .is_some()
-                {
-                    open.0
-                        .begin_endless_answer(waiter.insert(ClientEnd::default()).clone());
+                if let Some(giving_up) = &mut giving_up {
+                    giving_up.check(context)?;
                 }
-                match waiter.as_ref().is_some_and(ClientEnd::has_come) {
-                    true => Poll::Ready(Err(io::Error::from(io::ErrorKind::ConnectionAborted))),
-                    false => answered.as_mut().poll(context).map(Ok),
-                }
+                answered.as_mut().poll(context).map(io::Result::Ok)
             })
             .await?;
+            drop(giving_up);
             // hyper closes the connection after an unread body that is not complete. It says so in the answer only if it has
             // had a turn since the body was dropped.
             if has_body && (polls == 1 || !response.status().is_success()) {
@@ -322,6 +319,8 @@ struct NotedStream {
     transfer: Transfer,
     /// The first byte of the next request, if it was read while checking whether the client still sends.
     ahead: Option<u8>,
+    /// When HTTP/1 has last received something.
+    last_byte: Instant,
     filter: AuthorityFilter,
     silence: Option<Silence>,
 }
@@ -369,21 +368,47 @@ impl NotedStream {
         }
     }
 
-    /// Checks during an endless answer whether the client has shut down its sending side; hyper does not read
-    /// then.
+    /// Reads what has arrived, and notes the end of the input. Returns whether there was something, or that end.
+    fn read_arrived(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> io::Result<bool> {
+        let before = buffer.filled().len();
+        match Pin::new(&mut self.stream).poll_read(context, buffer) {
+            Poll::Pending => return Ok(false),
+            // This is the end of TLS without its alert.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+            Poll::Ready(read) => read?,
+        }
+        if buffer.filled().len() == before {
+            self.activity
+                .silence_before_end
+                .get_or_init(|| self.last_byte.elapsed());
+        }
+        Ok(true)
+    }
+
+    /// Checks during a write or an endless answer whether the client has ended its input; hyper does not read then.
     fn look_ahead(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
-        let Poll::Ready(read) = Pin::new(&mut self.stream).poll_read(context, &mut buffer) else {
+        if !self.read_arrived(context, &mut buffer)? {
             return Ok(());
-        };
-        read?;
+        }
         self.ahead = buffer.filled().first().copied();
         if self.ahead.is_none() {
             self.activity.client_ended();
         }
         // The request and the answer have already been polled in this turn.
         context.waker().wake_by_ref();
+        Ok(())
+    }
+
+    /// Continues a read of HTTP/1, so that an end of the input which has arrived is known before the request runs. It costs no
+    /// system call, because the runtime knows when a socket is empty.
+    fn read_on(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
+        self.last_byte = Instant::now();
+        while buffer.remaining() > 0
+            && self.activity.silence_before_end.get().is_none()
+            && self.read_arrived(context, buffer)?
+        {}
         Ok(())
     }
 }
@@ -404,14 +429,14 @@ impl AsyncRead for NotedStream {
                 Some(byte) => buffer.put_slice(&[byte]),
                 None => ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?,
             }
-            let received = buffer.filled().len() - before;
-            if received == 0 {
+            if buffer.filled().len() == before {
                 return Poll::Ready(Ok(()));
             }
-            if gate::is_given_up(&buffer.filled()[before..], &**self.stream.get_ref()) {
-                buffer.set_filled(before);
-                return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+            if !self.filter.is_http2() {
+                self.read_on(context, buffer)
+                    .inspect_err(|_| buffer.set_filled(before))?;
             }
+            let received = buffer.filled().len() - before;
             let usable = self.filter.pass(&buffer.filled()[before..]);
             buffer.set_filled(before + usable);
             if self.filter.is_http2() {
@@ -453,7 +478,7 @@ impl AsyncWrite for NotedStream {
         ready!(self.unless_silent(flushed, context))?;
         self.activity.breaking.after_flush()?;
         self.activity.sent();
-        if self.activity.is_endless() && self.ahead.is_none() {
+        if self.activity.awaits_end() && self.ahead.is_none() {
             self.look_ahead(context)?;
         }
         Poll::Ready(Ok(()))

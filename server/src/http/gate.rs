@@ -8,28 +8,33 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use axum::http::{Request, Version, header};
 use bytes::BytesMut;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 
+use super::early_calls::EarlyCalls;
 use super::tls::Transport;
 use crate::internal::Handshake;
-use crate::runtime::{NodeHandle, SharedGate, Stop, Visit};
-use crate::system;
+use crate::runtime::{SharedGate, Stop, Visit};
 
 /// The first bytes of HTTP/2 (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI ";
 
-/// Size up to which a waiting connection is read, in order to notice its end. Most clients send less than 100 bytes.
-const MOST_EARLY_BYTES: usize = 16 << 10;
+/// Size up to which a waiting connection is read, in order to notice its calls and its end. HTTP/2 allows 64 KiB of data before the
+/// handshake is answered, and most clients send less than 100 bytes.
+const MOST_EARLY_BYTES: usize = 128 << 10;
 
-/// Time within which a node without a leader answers the calls that need none.
-const LOCAL_ANSWER: Duration = Duration::from_millis(100);
+/// A connection that may be served.
+pub(super) struct Admitted {
+    pub(super) stream: Box<dyn Transport>,
+    pub(super) visit: Visit,
+    pub(super) early_calls: Option<EarlyCalls>,
+}
 
-/// Returns the connection when it may be served, with its stay.
+/// Returns the connection when it may be served.
 ///
 /// # Errors
 /// If it speaks HTTP/2, and the node closes such connections, or the client gives up.
@@ -37,31 +42,39 @@ pub(super) async fn admit(
     stream: Box<dyn Transport>,
     gate: &Arc<SharedGate>,
     stop: &Stop,
-) -> io::Result<(Box<dyn Transport>, Visit)> {
+) -> io::Result<Admitted> {
+    let admitted = |stream: Box<dyn Transport>, visit, early_calls| {
+        Ok(Admitted {
+            stream,
+            visit,
+            early_calls,
+        })
+    };
     let visit = gate.visit();
     if gate.handshake() == Handshake::Answer {
-        return Ok((stream, visit));
+        return admitted(stream, visit, None);
     }
     let (early, mut stop) = (BytesMut::new(), stop.guard());
     let mut stream = ReadEarly { early, stream };
     tokio::select! {
         biased;
         read = stream.read_more() => drop(read?),
-        Some(visit) = gate.after_handshake() => return Ok((Box::new(stream), visit)),
+        Some(visit) = gate.after_handshake() => return admitted(Box::new(stream), visit, None),
         () = stop.begun() => {}
     }
     if !stream.early.starts_with(PREFACE) {
-        return Ok((Box::new(stream), gate.visit()));
+        return admitted(Box::new(stream), gate.visit(), None);
     }
+    let mut calls = EarlyCalls::default();
     let visit = tokio::select! {
         biased;
         // The calls of a client that has gone must not run.
-        _ = stream.ended() => None,
+        _ = stream.ended(&mut calls) => None,
         visit = gate.after_handshake() => visit,
         () = stop.begun() => None,
     };
     let visit = visit.ok_or_else(|| io::Error::other("this node cannot serve"))?;
-    Ok((Box::new(stream), visit))
+    admitted(Box::new(stream), visit, Some(calls))
 }
 
 /// A connection whose first bytes were read before it was admitted.
@@ -76,14 +89,17 @@ impl ReadEarly {
         Ok(self.stream.read_buf(&mut self.early).await? > 0)
     }
 
-    /// Waits until the client closes the connection.
-    async fn ended(&mut self) -> io::Result<()> {
-        while self.early.len() < MOST_EARLY_BYTES {
+    /// Waits until the client closes the connection, and notes its calls meanwhile.
+    async fn ended(&mut self, calls: &mut EarlyCalls) -> io::Result<()> {
+        loop {
+            calls.note(&self.early, Instant::now());
+            if self.early.len() >= MOST_EARLY_BYTES {
+                return std::future::pending().await;
+            }
             if !self.read_more().await? {
                 return Ok(());
             }
         }
-        std::future::pending().await
     }
 }
 
@@ -136,20 +152,6 @@ impl Transport for ReadEarly {
     fn tcp(&self) -> Option<&TcpStream> {
         self.stream.tcp()
     }
-}
-
-/// Ends when a call of etcd's gateway turns out to wait for a leader. From then on, the end of its client cancels it (R161).
-/// Before that, a client may shut down its sending side, as `nc -N` does, and still get the answer.
-pub(super) async fn waits_for_leader(node: NodeHandle) {
-    node.state().leader_missing().await;
-    tokio::time::sleep(LOCAL_ANSWER).await;
-}
-
-/// Returns whether these bytes begin a call of etcd's gateway that its client has given up before the node could read it, for
-/// example because the process was paused (R161). `nc -N` differs from such a client: it shuts down its side without waiting.
-pub(super) fn is_given_up(received: &[u8], stream: &dyn Transport) -> bool {
-    let has_left = |tcp| system::has_left_after(tcp, LOCAL_ANSWER);
-    received.starts_with(b"POST /v3") && stream.tcp().is_some_and(has_left)
 }
 
 /// Returns whether a request waits while the node is about to serve. Those about the node itself never do.

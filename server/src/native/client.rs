@@ -21,7 +21,7 @@ use super::outbox::Outbox;
 use super::requests::Reader;
 use super::watches::Watches;
 use crate::access::{Caller, Login};
-use crate::runtime::{AnswerQueue, Transfer, Visit, when_woken};
+use crate::runtime::{AnswerQueue, Transfer, Visit, departure, when_woken};
 use crate::transport::handshake::Incoming;
 use crate::transport::{Slot, liveness};
 
@@ -58,8 +58,8 @@ enum End {
     /// The client has to connect again, because its login has ended, its handshake had no cluster, or the node cannot serve.
     Outdated,
     NodeStopped,
-    /// The client has closed its direction, or has violated the protocol.
-    OfInput(io::Result<()>),
+    /// The client has closed its direction after this silence, or has violated the protocol.
+    OfInput(io::Result<Duration>),
     /// The client is too slow or has vanished, or its certificate no longer counts.
     AtOnce(io::Error),
 }
@@ -75,6 +75,17 @@ pub(super) struct Greeted {
     /// Ends when the certificate of the other side no longer counts.
     pub(super) distrust: BoxFuture<'static, io::Error>,
     pub(super) slot: Slot,
+}
+
+/// Cancels the writes that a connection leaves behind, however it ends (R161).
+struct CancelAtEnd<'a>(&'a Connection<'a>);
+
+impl Drop for CancelAtEnd<'_> {
+    fn drop(&mut self) {
+        if !self.0.outbox().has_answered_all() {
+            self.0.shared.node.cancel_abandoned();
+        }
+    }
 }
 
 /// Serves a connection until the client closes it or violates the protocol.
@@ -97,6 +108,8 @@ pub(super) async fn serve(greeted: Greeted, shared: &ListenerContext) -> io::Res
         room: Notify::new(),
         login_ended: Notify::new(),
     };
+    // It is dropped after the queue of answers, by whose end the node finds these writes.
+    let _cancel = CancelAtEnd(&connection);
     let ((answers, received), client) = (mpsc::unbounded_channel(), describe(stream));
     let reader = Reader::new(&connection, Arc::new(AnswerQueue { answers, client }), memory);
     let mut writing = pin!(connection.write(received));
@@ -112,15 +125,22 @@ pub(super) async fn serve(greeted: Greeted, shared: &ListenerContext) -> io::Res
     };
     match end {
         End::AtOnce(error) => return Err(error),
+        End::OfInput(Err(error)) if error.kind() == io::ErrorKind::ConnectionReset => return Err(error),
         End::Outdated | End::OfInput(_) => *connection.watches() = Watches::default(),
         End::NodeStopped => connection.watches().close(),
     }
     // Pending requests get their answers, because one of them may have changed the rights.
-    let written = tokio::time::timeout(bounds.request_timeout, writing).await;
-    match end {
-        End::OfInput(ended) => ended,
-        _ => written?,
+    let written = tokio::time::timeout(bounds.request_timeout, writing);
+    let End::OfInput(ended) = end else {
+        return written.await?;
+    };
+    let silence = ended.as_ref().copied().unwrap_or_default();
+    tokio::select! {
+        biased;
+        _ = written => {}
+        () = departure(&shared.node, silence) => {}
     }
+    ended.map(drop)
 }
 
 fn anonymous(shared: &ListenerContext) -> Login {

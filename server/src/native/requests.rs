@@ -39,6 +39,8 @@ pub(super) struct Reader<'a> {
     memory: MemoryBudget,
     /// Whether the connection counts among those of clients. Nodes connect before they have a request to forward.
     is_counted: bool,
+    /// Time for which the requests of the last read may have waited in the socket (R172).
+    unread_for: Duration,
 }
 
 impl Drop for Reader<'_> {
@@ -68,11 +70,12 @@ impl<'a> Reader<'a> {
             queue,
             memory,
             is_counted: false,
+            unread_for: connection.shared.node.state().unread_for(),
         }
     }
 
-    /// Reads until the client closes the connection or violates the protocol.
-    pub(super) async fn read(mut self, mut incoming: Incoming) -> io::Result<()> {
+    /// Reads until the client closes the connection or violates the protocol. Returns its silence before the end.
+    pub(super) async fn read(mut self, mut incoming: Incoming) -> io::Result<Duration> {
         let (connection, is_client) = (self.connection, self.hop == Hop::First);
         let transfer = &connection.transfer;
         let (mut arriving, mut waited) = (self.memory.request(transfer), Duration::ZERO);
@@ -122,7 +125,7 @@ impl<'a> Reader<'a> {
             }
             let buffered = incoming.buffer.bytes.len();
             if is_last && buffered == 0 {
-                return Ok(());
+                return Ok(Duration::ZERO);
             }
             // The forwarding node has counted its requests. A wait here would delay all of its clients.
             if is_client && !arriving.try_resize(buffered) {
@@ -139,9 +142,11 @@ impl<'a> Reader<'a> {
             }
             // A client that never pauses must not keep the thread from the others.
             tokio::task::coop::consume_budget().await;
+            let silent_since = Instant::now();
             if incoming.buffer.fill(connection.stream).await? == Read::End {
-                return Ok(());
+                return Ok(silent_since.elapsed());
             }
+            self.unread_for = self.node.state().unread_for();
             transfer.add(incoming.buffer.bytes.len() - buffered);
         }
     }
@@ -221,7 +226,11 @@ impl<'a> Reader<'a> {
             self.connection.watches().control(id, control);
             return false;
         }
-        let timeout = self.timeout(request.timeout_ms);
+        let mut timeout = self.timeout(request.timeout_ms);
+        // The protocol has no cancellation of a single request, so only its time-out tells whether the sender still waits.
+        if matches!(request.request, Ok(Request::Write(_))) {
+            timeout = timeout.saturating_sub(self.unread_for);
+        }
         let kind = request
             .request
             .as_ref()
@@ -304,13 +313,19 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Serves a request about users or the load in a task of its own, because it can wait for a hash or a sample.
+    /// Serves a request about users or the load in a task of its own, because it can wait for a hash or a sample. The
+    /// task ends with the connection.
     fn manage(&self, login: Option<Login>, request: RequestId, auth: AuthRequest, timeout: Duration) {
         let client = login.as_ref().map(Login::client).unwrap_or_default();
         let (node, recipient) = (self.node.for_client(client), self.recipient(request));
-        let (kind, hop) = (RequestKind::Status, self.hop);
+        let (kind, hop, queue) = (RequestKind::Status, self.hop, self.queue.clone());
         tokio::spawn(async move {
-            recipient.send(match managed(&node, login, auth, timeout).await {
+            let outcome = tokio::select! {
+                biased;
+                () = queue.answers.closed() => return,
+                outcome = managed(&node, login, auth, timeout) => outcome,
+            };
+            recipient.send(match outcome {
                 Ok((header, answer)) => Response {
                     header,
                     outcome: Ok(Answer::Auth(Box::new(answer))),

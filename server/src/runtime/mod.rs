@@ -18,6 +18,7 @@
 //! node_handle.rs     requests of other threads; request_queue.rs is their queue
 //! node_state.rs      leader and oldest revision, for other threads
 //! gate.rs            whether the node can serve, for the listeners
+//! departure.rs       whether a client that has ended its input has given up
 //! inbox.rs           accepts requests, and limits the memory that they use
 //! pending.rs         pending requests, and the receivers of their answers
 //! node_loop.rs       the event loop; watches, reports and samples of the load are in its folder
@@ -32,6 +33,7 @@
 //! ```
 
 mod bodies;
+mod departure;
 mod futures;
 mod gate;
 mod inbox;
@@ -51,6 +53,7 @@ mod stop;
 mod watch_set;
 
 pub(crate) use bodies::{Announced, discard};
+pub(crate) use departure::departure;
 pub(crate) use futures::{boxed, when_woken, within};
 pub(crate) use gate::{SharedGate, Visit};
 pub(crate) use inbox::Inbox;

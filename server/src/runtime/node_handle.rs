@@ -223,6 +223,11 @@ impl NodeHandle {
             .map_err(refusal)
     }
 
+    /// Cancels the writes from [`NodeHandle::submit`] whose queues of answers are closed, unless they were proposed.
+    pub(crate) fn cancel_abandoned(&self) {
+        self.event_queue.send(LoopEvent::Cancelled);
+    }
+
     /// Requests the status for a probe. Unlike that of a client, it does not wait for the replay of the log.
     pub(crate) fn probe(&self) -> impl Future<Output = Result<Response, Failure>> {
         self.call(Request::Status, Duration::ZERO)

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use super::{SharedGate, Stop};
 use crate::access::{Admitted, Login, Users};
-use crate::internal::Restart;
+use crate::internal::{PauseDetector, Restart};
 use crate::membership::FIRST_EPOCH;
 use crate::metrics::Refusals;
+use crate::queues::Clock;
 use crate::store::Store;
 use crate::transport::{NodeContext, Tunnels, members_that_need_users};
 
@@ -70,6 +71,7 @@ pub(crate) struct NodeState {
     cluster_version: AtomicU8,
     member_id: AtomicU64,
     watch_start: Mutex<Option<Header>>,
+    pauses: Mutex<Option<(PauseDetector, Clock)>>,
     pub(crate) gate: Arc<SharedGate>,
     /// Begins when the node learns that it was removed from its cluster. Only the end of the process waits for it.
     pub(crate) removal: Stop,
@@ -176,6 +178,27 @@ impl NodeState {
         *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn publish_pauses(&self, detector: Option<PauseDetector>, clock: Clock) {
+        *self.pauses.lock().unwrap_or_else(PoisonError::into_inner) = detector.zip(Some(clock));
+    }
+
+    fn pauses(&self) -> Option<(PauseDetector, Clock)> {
+        *self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`PauseDetector::unread_for`].
+    pub(crate) fn unread_for(&self) -> Duration {
+        self.pauses().map_or(Duration::ZERO, |(detector, clock)| {
+            detector.unread_for(clock.now())
+        })
+    }
+
+    /// See [`PauseDetector::is_pause_recent`].
+    pub(super) fn is_pause_recent(&self) -> bool {
+        self.pauses()
+            .is_some_and(|(detector, clock)| detector.is_pause_recent(clock.now()))
+    }
+
     /// The public id of this node; `None`: the event loop has not run yet.
     pub(crate) fn member_id(&self) -> Option<MemberId> {
         Some(MemberId(self.member_id.load(Ordering::Acquire))).filter(|id| id.0 != 0)
@@ -213,7 +236,7 @@ impl NodeState {
     }
 
     /// Waits until no leader is known.
-    pub(crate) async fn leader_missing(&self) {
+    pub(super) async fn leader_missing(&self) {
         let _ = self
             .leader
             .subscribe()

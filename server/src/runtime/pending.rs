@@ -23,7 +23,11 @@ pub(crate) enum Origin {
 impl Origin {
     /// Returns whether the caller no longer waits for the answer.
     pub(super) fn is_cancelled(&self) -> bool {
-        matches!(self, Origin::Call(Recipient::Caller(caller)) if caller.is_closed())
+        match self {
+            Origin::Call(Recipient::Caller(caller)) => caller.is_closed(),
+            Origin::Call(Recipient::Queue(queue, _)) => queue.answers.is_closed(),
+            Origin::Watch(_) => false,
+        }
     }
 
     /// Sends the only answer. The receiver may be gone.

@@ -40,7 +40,7 @@ mod apply;
 mod disk_state;
 mod gatekeeper;
 mod invariants;
-mod pause_detector;
+pub(super) mod pause_detector;
 mod repairing;
 mod requests;
 mod settings;
@@ -124,7 +124,7 @@ pub(super) struct Formed {
     former_files: FormerFiles,
     idle: Idle,
     pub(super) discarding: Discarding,
-    pause_detector: PauseDetector,
+    pub(super) pause_detector: PauseDetector,
     hold_release: HoldRelease,
     delays: Delays,
     /// Committed entries that are not applied yet.
@@ -165,7 +165,7 @@ impl Formed {
             former_files: FormerFiles::default(),
             idle: Idle::new(&core),
             discarding: Discarding::default(),
-            pause_detector: PauseDetector::starting(now),
+            pause_detector: PauseDetector::starting(now, &core.config.raft),
             hold_release: HoldRelease::default(),
             delays: Delays::default(),
             unapplied: VecDeque::new(),
@@ -231,7 +231,8 @@ impl Formed {
     }
 
     pub(super) fn handle(&mut self, now: Time, input: Input, out: &mut Outbox) -> Handled {
-        self.pause_detector.look_around(&mut self.core, now);
+        self.pause_detector
+            .look_around(&mut self.core, &mut self.writes, now);
         let input = self.peers.statements.hear(now, input);
         let Some(input) = input.and_then(|input| self.pass_to_repair(now, input, out)) else {
             return Handled::Accepted;
@@ -539,7 +540,8 @@ impl Formed {
     /// or an applied entry may unblock something else, so the work is repeated until nothing changes: the
     /// next event may be hours away. Returns the requests that have waited for the start of the node.
     pub(super) fn poll(&mut self, now: Time, is_stopping: bool, out: &mut Outbox) -> Vec<Asked> {
-        self.pause_detector.look_around(&mut self.core, now);
+        self.pause_detector
+            .look_around(&mut self.core, &mut self.writes, now);
         self.commit_writes.is_stopping = is_stopping;
         while self.act(now, out) {}
         let is_ready = self.reads.is_caught_up()

@@ -67,6 +67,7 @@ mod writing;
 #[doc(hidden)]
 pub mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
+    pub use crate::replica::formed::pause_detector::PauseDetector;
     pub use crate::replica::interface::{Found, Replica, Start};
     pub use crate::replica::peers::settings::DifferingSetting;
     pub use crate::replica::peers::standing::FOUNDING_WAIT;

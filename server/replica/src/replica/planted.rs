@@ -389,6 +389,18 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a write that its client has given up overwrites its successor (R161)",
     ),
     (
+        "overwritten_write_sent_again",
+        "after a partition, a write that its client has given up overwrites its successor (R161)",
+    ),
+    (
+        "queued_write_outlasts_its_leader",
+        "a leader that was cut off later forwards a write that its client has given up (R161)",
+    ),
+    (
+        "write_proposed_at_once_after_a_pause",
+        "a node that wakes applies a write whose cancellation it has not read yet (R172)",
+    ),
+    (
         "starting_node_takes_connections",
         "a node that restarts behind a firewall gets a share of all gRPC calls (R162)",
     ),

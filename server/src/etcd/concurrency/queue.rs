@@ -2,9 +2,10 @@
 //!
 //! A call that ends without the lock deletes its key, as soon as there is a majority. By then the client may have
 //! repeated the call at another node, and may hold the lock with the same key. Three rules protect it:
-//! - Each call writes the key, and deletes it only if that write is still the last one.
-//! - A call returns the lock only if the last write is its own. Otherwise it writes again.
-//! - A call that found the key in place deletes it only after it has seen a predecessor.
+//! - A call returns the lock only if the last write of the key is its own. Otherwise it writes again.
+//! - A call deletes the key only if the last write is its own, and no call can have returned the lock before that write. That is so
+//!   if it has created the key, or has taken it over behind a predecessor.
+//! - The first write of a call leaves an existing key alone. So it disturbs no later call, however late it comes.
 
 use bytes::Bytes;
 use raftkv_etcd::messages::{
@@ -13,12 +14,12 @@ use raftkv_etcd::messages::{
 };
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
-    self as native, Answer, CheckedCommand, Command, Compare, KeySpan, Keys, Op, Owner, Previous, Relation,
-    Request, Revision, Shape, Test, Txn, TxnResult,
+    self as native, Answer, CheckedCommand, Command, Compare, KeySpan, Keys, Op, Owner, Relation, Request,
+    Revision, Shape, Test, Txn, TxnResult,
 };
 use tokio::sync::oneshot;
 
-use super::{by_age, if_present, next_change, participants};
+use super::{by_age, created_at, deletion, next_change, participants};
 use crate::etcd::range::range;
 use crate::etcd::session::Session;
 use crate::etcd::txn::{execute, put_op};
@@ -48,8 +49,6 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
         };
         lease = lease::grant(session, grant).await?.id;
     }
-    let mut random = [0; 16];
-    getrandom::fill(&mut random).map_err(|error| errors::own(Code::Internal, &error.to_string()))?;
     let sign = if lease < 0 { "-" } else { "" };
     let participant = Participant {
         session: session.clone(),
@@ -62,7 +61,8 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
             ..PutRequest::default()
         },
         name,
-        idempotency_key: Owner::of(LOCK_KEY_OWNER).idempotency_key(&random),
+        written: None,
+        unconfirmed: None,
     };
     session.depend_on(|| Some(Need::Write(KeySpan::one(&participant.put.key))));
     let (call, outcome) = oneshot::channel();
@@ -70,25 +70,26 @@ pub(super) async fn acquire(session: &Session, request: CampaignRequest) -> Resu
     outcome.await.map_err(|_| errors::STOPPED)?
 }
 
-/// The work of one call. It is a task of its own, which outlives the call.
+/// The work of one call. It is a task of its own, which outlives the call only to take back what that has written.
 struct Participant {
     session: Session,
     name: Bytes,
     put: PutRequest,
-    /// Identifies the write that joins the queue.
+    /// The revision of the write that this call has to take back if it fails.
+    written: Option<Revision>,
+    /// Such a write whose outcome is not known yet.
+    unconfirmed: Option<Claim>,
+}
+
+/// A write that makes a call responsible for the key.
+#[derive(Clone)]
+struct Claim {
     idempotency_key: Vec<u8>,
+    /// The key in place, and the one before it in the queue; `None`: the write creates the key.
+    takes_over: Option<[KeyValue; 2]>,
 }
 
-/// A place in the queue.
-struct Place {
-    own: LeaderKey,
-    /// Revision at which this call has joined.
-    written: Revision,
-    /// An earlier call has created the key, and may have returned the lock.
-    may_be_held: bool,
-}
-
-/// The surroundings of a place at one revision.
+/// The surroundings of a key at one revision.
 struct Position {
     header: Option<ResponseHeader>,
     own: KeyValue,
@@ -96,78 +97,136 @@ struct Position {
 }
 
 impl Participant {
-    async fn run(self, call: oneshot::Sender<Result<Acquired>>) {
-        if let Err(status) = self.take_part(call).await {
+    /// Answers the call, and leaves the queue unless it has received the lock.
+    async fn run(mut self, mut call: oneshot::Sender<Result<Acquired>>) {
+        let outcome = tokio::select! {
+            biased;
+            () = call.closed() => Err(errors::STOPPED),
+            outcome = self.acquire() => outcome,
+        };
+        let is_acquired = outcome.is_ok();
+        if call.send(outcome).is_ok() && is_acquired {
+            return;
+        }
+        if let Err(status) = self.leave().await {
             tracing::debug!(%status, "the key of an ended call was not deleted; it ends with its lease");
         }
     }
 
-    /// Answers the call, and leaves the queue unless it has received the lock.
-    async fn take_part(&self, mut call: oneshot::Sender<Result<Acquired>>) -> Result<()> {
-        let service = &self.session.service;
-        let place = match self.join().await {
-            Ok(mut place) => {
-                let outcome = tokio::select! {
-                    outcome = self.wait(&mut place) => outcome,
-                    () = call.closed() => Err(errors::STOPPED),
-                };
-                let is_acquired = outcome.is_ok();
-                if call.send(outcome).is_ok() && is_acquired {
-                    return Ok(());
-                }
-                place
+    async fn acquire(&mut self) -> Result<Acquired> {
+        loop {
+            let own = self.join().await?;
+            match self.wait(&own).await? {
+                Some(acquired) => return Ok(acquired),
+                None if self.written.is_some() => return Err(EXPIRED),
+                // The earlier call that had created the key has taken it back.
+                None => {}
             }
-            Err(status) => {
-                let is_unknown = status == errors::TIMED_OUT;
-                // The call may have ended already.
-                let _ = call.send(Err(status));
-                if !is_unknown || service.retry(|| self.prevent_join()).await? {
-                    return Ok(());
-                }
-                service.retry(|| self.join()).await?
-            }
-        };
-        service.retry(|| self.leave(&place)).await
+        }
     }
 
-    /// Writes the key; a repetition returns the first result. An existing key keeps its place, because a put does
-    /// not change the revision that created it.
-    async fn join(&self) -> Result<Place> {
+    /// Creates the key, unless it exists.
+    async fn join(&mut self) -> Result<LeaderKey> {
+        let claim = Claim::new(None)?;
+        self.unconfirmed = Some(claim.clone());
+        let outcome = self.send(&claim).await;
+        if outcome.as_ref().is_err_and(|status| *status != errors::TIMED_OUT) {
+            self.unconfirmed = None;
+        }
+        let result = outcome?;
+        self.confirmed(&result);
+        let created = match result.succeeded() {
+            true => result.revision,
+            false => {
+                result
+                    .read(0)
+                    .first()
+                    .ok_or_else(errors::defect)?
+                    .record
+                    .create_revision
+            }
+        };
+        Ok(LeaderKey {
+            name: self.name.clone(),
+            key: self.put.key.clone(),
+            rev: created.0.cast_signed(),
+            lease: self.put.lease,
+        })
+    }
+
+    /// Waits until the key is the first one, also through times without a leader. `None`: the key is gone.
+    async fn wait(&mut self, own: &LeaderKey) -> Result<Option<Acquired>> {
+        let session = &self.session.clone();
+        let service = &session.service;
+        loop {
+            let Some(position) = service.retry(|| position(session, own)).await? else {
+                return Ok(None);
+            };
+            match position.predecessor {
+                None if self.written == Some(Revision(position.own.mod_revision.cast_unsigned())) => {
+                    return Ok(Some((position.header, own.clone())));
+                }
+                None => {
+                    let (header, result) = service.retry(|| self.write_again(&position.own)).await?;
+                    if result.succeeded() {
+                        return Ok(Some((header, own.clone())));
+                    }
+                }
+                Some(predecessor) if self.written.is_none() => {
+                    let claim = Claim::new(Some([position.own, predecessor]))?;
+                    self.unconfirmed = Some(claim.clone());
+                    let result = service.retry(|| self.send(&claim)).await?;
+                    self.confirmed(&result);
+                }
+                Some(predecessor) => {
+                    let seen = records::revision_of(position.header.as_ref());
+                    let changed = |key| service.retry(move || next_change(session, KeySpan::one(key), seen));
+                    tokio::select! {
+                        changed = changed(&predecessor.key) => changed?,
+                        changed = changed(&own.key) => changed?,
+                    };
+                }
+            }
+        }
+    }
+
+    fn confirmed(&mut self, result: &TxnResult) {
+        self.unconfirmed = None;
+        self.written = result.succeeded().then_some(result.revision);
+    }
+
+    /// Sends a claim; a repetition returns the first result. A key in place keeps its place, because a put does not change the
+    /// revision that created it.
+    async fn send(&self, claim: &Claim) -> Result<TxnResult> {
+        let compare = match &claim.takes_over {
+            None => vec![created_at(&self.put.key, 0)],
+            Some(kvs) => Vec::from_iter(kvs.iter().map(|kv| created_at(&kv.key, kv.create_revision))),
+        };
         let get = Op::Get {
             keys: Keys::One(&self.put.key),
             shape: Shape::KeysOnly,
             limit: None,
         };
-        let result = self.write_once(vec![get, put_op(&self.put)]).await?;
-        let existing = result.read(0).first().map(|kv| kv.record.create_revision);
-        Ok(Place {
-            own: LeaderKey {
-                name: self.name.clone(),
-                key: self.put.key.clone(),
-                rev: existing.unwrap_or(result.revision).0.cast_signed(),
-                lease: self.put.lease,
-            },
-            written: result.revision,
-            may_be_held: existing.is_some(),
-        })
+        let txn = Txn {
+            compare,
+            then: vec![put_op(&self.put)],
+            otherwise: vec![get],
+        };
+        self.write_once(claim, txn).await
     }
 
-    /// Uses up the idempotency key of a join whose outcome is unknown. Returns false if the join came first.
-    async fn prevent_join(&self) -> Result<bool> {
-        match self.write_once(Vec::new()).await {
+    /// Uses up the idempotency key of a claim whose outcome is unknown. Returns false if the claim came first.
+    async fn prevent(&self, claim: &Claim) -> Result<bool> {
+        match self.write_once(claim, Txn::default()).await {
             Err(status) if status.code == Code::FailedPrecondition => Ok(false),
             outcome => outcome.map(|_| true),
         }
     }
 
-    async fn write_once(&self, then: Vec<Op<'_>>) -> Result<TxnResult> {
-        let txn = Command::Txn(Txn {
-            then,
-            ..Txn::default()
-        });
-        let txn = CheckedCommand::new(&txn, self.session.limits()).map_err(errors::of_write)?;
+    async fn write_once(&self, claim: &Claim, txn: Txn<'_>) -> Result<TxnResult> {
+        let txn = CheckedCommand::new(&Command::Txn(txn), self.session.limits()).map_err(errors::of_write)?;
         let once = Command::Once {
-            idempotency_key: &self.idempotency_key,
+            idempotency_key: &claim.idempotency_key,
             command: txn.encoded(),
         };
         match self.session.write(&once).await? {
@@ -176,63 +235,68 @@ impl Participant {
         }
     }
 
-    /// Waits until the place is the first one, also through times without a leader.
-    async fn wait(&self, place: &mut Place) -> Result<Acquired> {
-        let (session, service) = (&self.session, &self.session.service);
-        loop {
-            let position = service.retry(|| position(session, &place.own)).await?;
-            let Some(predecessor) = position.predecessor else {
-                let header = match position.own.mod_revision.cast_unsigned() == place.written.0 {
-                    true => position.header,
-                    false => service.retry(|| self.write_again(&place.own)).await?,
-                };
-                return Ok((header, place.own.clone()));
-            };
-            place.may_be_held = false;
-            let seen = records::revision_of(position.header.as_ref());
-            tokio::select! {
-                changed = service.retry(|| next_change(session, KeySpan::one(&predecessor.key), seen)) => changed?,
-                changed = service.retry(|| next_change(session, KeySpan::one(&self.put.key), seen)) => changed?,
-            };
-        }
-    }
-
-    async fn write_again(&self, own: &LeaderKey) -> Result<Option<ResponseHeader>> {
-        let (header, result) = execute(&self.session, if_present(own, vec![put_op(&self.put)])).await?;
-        result.succeeded().then_some(header).ok_or(EXPIRED)
-    }
-
-    async fn leave(&self, place: &Place) -> Result<()> {
-        let session = self.session.for_cleanup();
-        if place.may_be_held && position(&session, &place.own).await?.predecessor.is_none() {
-            return Ok(());
-        }
-        let keys = Keys::One(&self.put.key);
-        let (test, previous) = (
-            Test::ModRevision(Relation::Equal, place.written),
-            Previous::Unwanted,
-        );
-        let txn = Txn {
-            compare: vec![Compare { keys, test }],
-            then: vec![Op::Delete { keys, previous }],
-            otherwise: Vec::new(),
+    /// Keeps other calls from deleting the key. If one of them has written it after this call did, its value is the newer one.
+    async fn write_again(&self, own: &KeyValue) -> Result<(Option<ResponseHeader>, TxnResult)> {
+        let put = PutRequest {
+            value: self.written.map_or(&self.put.value, |_| &own.value).clone(),
+            ..self.put.clone()
         };
-        execute(&session, txn).await.map(drop)
+        let txn = if_unchanged(&own.key, Revision(own.mod_revision.cast_unsigned()), put_op(&put));
+        execute(&self.session, txn).await
+    }
+
+    async fn leave(&mut self) -> Result<()> {
+        let service = self.session.service.clone();
+        if let Some(claim) = self.unconfirmed.take()
+            && !service.retry(|| self.prevent(&claim)).await?
+        {
+            let result = service.retry(|| self.send(&claim)).await?;
+            self.confirmed(&result);
+        }
+        let Some(written) = self.written else {
+            return Ok(());
+        };
+        let delete = || if_unchanged(&self.put.key, written, deletion(&self.put.key));
+        let session = self.session.for_cleanup();
+        service.retry(|| execute(&session, delete())).await.map(drop)
     }
 }
 
-async fn position(session: &Session, own: &LeaderKey) -> Result<Position> {
+impl Claim {
+    fn new(takes_over: Option<[KeyValue; 2]>) -> Result<Claim> {
+        let mut random = [0; 16];
+        getrandom::fill(&mut random).map_err(|error| errors::own(Code::Internal, &error.to_string()))?;
+        Ok(Claim {
+            idempotency_key: Owner::of(LOCK_KEY_OWNER).idempotency_key(&random),
+            takes_over,
+        })
+    }
+}
+
+/// A transaction that runs an operation if the last write of a key has this revision.
+fn if_unchanged<'a>(key: &'a [u8], written: Revision, op: Op<'a>) -> Txn<'a> {
+    Txn {
+        compare: vec![Compare {
+            keys: Keys::One(key),
+            test: Test::ModRevision(Relation::Equal, written),
+        }],
+        then: vec![op],
+        otherwise: Vec::new(),
+    }
+}
+
+/// `None`: the key is gone.
+async fn position(session: &Session, own: &LeaderKey) -> Result<Option<Position>> {
     let youngest = RangeRequest {
         limit: 2,
-        keys_only: true,
         max_create_revision: own.rev,
         ..by_age(&own.name, SortOrder::Descend)
     };
     let found = range(session, youngest).await?;
     let mut kvs = found.kvs.into_iter();
-    Ok(Position {
+    Ok(kvs.next().filter(|kv| kv.key == own.key).map(|own| Position {
         header: found.header,
-        own: kvs.next().filter(|kv| kv.key == own.key).ok_or(EXPIRED)?,
+        own,
         predecessor: kvs.next(),
-    })
+    }))
 }

@@ -81,6 +81,7 @@ impl NodeLoop {
             self.state.publish_position(raft.term(), store.revision());
         }
         self.state.publish_member_id(self.node.member_id());
+        self.state.publish_pauses(self.node.pause_detector(), self.clock);
         let leader_wait = self.context.bounds.leader_wait;
         if self.state.publish(leader_term, leader_wait, self.node.store()) {
             self.forwards.recall();

@@ -18,6 +18,7 @@ mod forced;
 mod former_places;
 mod founding;
 mod gate;
+mod giving_up;
 mod histories;
 mod homes;
 mod joining;

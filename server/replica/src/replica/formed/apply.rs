@@ -5,7 +5,9 @@ mod planted;
 
 use raftkv_protocol::{CheckedCommand, Command, PeerMessage, decode_command};
 use raftkv_raft::simulation::{mark, mutant, planted};
-use raftkv_raft::{EntryId, EntryKind, Envelope, Message, Ready, RoleName, Round, Time, Transition};
+use raftkv_raft::{
+    EntryId, EntryKind, Envelope, Message, Ready, RoleName, Round, StepDown, Time, Transition,
+};
 
 use super::Formed;
 use crate::replica::shared::outbox::Outbox;
@@ -92,8 +94,11 @@ impl Formed {
                 self.leader_changed(now);
             }
             // Proposed writes keep waiting: they may still commit under another leader (R31).
-            Transition::SteppedDown { .. } => {
+            Transition::SteppedDown { reason, .. } => {
                 self.core.clock.stop(now);
+                if matches!(reason, StepDown::HigherTerm | StepDown::LostQuorum) {
+                    self.writes.end_queued(&self.core, out);
+                }
                 self.writes.stepped_down();
                 self.sendings.stop(out);
             }

@@ -1,45 +1,91 @@
-//! Detects that this node's process was suspended or got no CPU. It could not hear the other nodes during
-//! that time, so their silence proves nothing.
+//! Detects that this node's process was suspended or got no CPU. It could not hear the other nodes during that time, so their
+//! silence proves nothing. Nor could it hear its clients, which may have given up their calls (R172).
 
 use std::time::Duration;
 
 use raftkv_raft::{Config, Time};
 
 use crate::replica::shared::core::Core;
+use crate::replica::writing::writes::Writes;
+
+/// Time for reading what has arrived during a pause, in heartbeat intervals.
+const READING: u32 = 2;
+
+/// The longest time for which a pause counts as recent. A busy node can need seconds for all connections that have waited.
+const LONGEST_RECENT: Duration = Duration::from_secs(10);
 
 /// Time without an event after which the node wakes itself up, just to measure this. A follower hears its leader earlier.
 fn look_interval(config: &Config) -> Duration {
     config.rest_interval() + config.heartbeat_interval
 }
 
-/// Time of the last wakeup.
+/// The last wakeup of a node, and its latest pause. Other threads can ask a copy, even if they wake before the node does.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct PauseDetector {
+pub struct PauseDetector {
     looked: Time,
+    /// A wakeup after this time ends a pause.
+    overdue_at: Time,
+    pause_began: Time,
+    /// What has arrived during the pause is read by this time.
+    read_by: Time,
+    recent_until: Time,
 }
 
 impl PauseDetector {
-    pub(crate) fn starting(now: Time) -> PauseDetector {
-        PauseDetector { looked: now }
+    pub(super) fn starting(now: Time, config: &Config) -> PauseDetector {
+        PauseDetector {
+            looked: now,
+            overdue_at: now.after(look_interval(config) + config.heartbeat_interval),
+            pause_began: now,
+            read_by: now,
+            recent_until: now,
+        }
     }
 
-    pub(crate) fn next_look(self, config: &Config) -> Time {
+    /// The time for which a request that is read at `now` may have waited because of a pause.
+    #[must_use]
+    pub fn unread_for(&self, now: Time) -> Duration {
+        match (now > self.overdue_at, now < self.read_by) {
+            (true, _) => now.since(self.looked),
+            (false, true) => now.since(self.pause_began),
+            (false, false) => Duration::ZERO,
+        }
+    }
+
+    /// Returns whether the node has only just woken from a pause. The longer that was, the longer this holds.
+    #[must_use]
+    pub fn is_pause_recent(&self, now: Time) -> bool {
+        now > self.overdue_at || now < self.recent_until
+    }
+
+    pub(super) fn next_look(self, config: &Config) -> Time {
         self.looked.after(look_interval(config))
     }
 
-    /// Reports lost running time to consensus. Called before anything else that happens at `now`.
-    pub(crate) fn look_around(&mut self, core: &mut Core, now: Time) {
+    /// Reports lost running time to consensus and to the writes. Called before anything else that happens at `now`.
+    pub(super) fn look_around(&mut self, core: &mut Core, writes: &mut Writes, now: Time) {
         if let Some(by) = self.look(now, &core.config.raft) {
             core.raft.overslept(by);
+            writes.paused(self.read_by);
         }
     }
 
     /// Notes a wakeup. Returns for how long the process did not run although it wanted to, if that is more than a
     /// heartbeat interval.
     fn look(&mut self, now: Time, config: &Config) -> Option<Duration> {
-        let late = now.since(self.next_look(config));
-        self.looked = self.looked.max(now);
-        (late > config.heartbeat_interval).then_some(late)
+        if now <= self.looked {
+            return None;
+        }
+        let late = (now > self.overdue_at).then(|| now.since(self.next_look(config)));
+        if late.is_some() {
+            self.pause_began = self.looked;
+            self.read_by = now.after(config.heartbeat_interval * READING);
+            let recent_until = now.after(now.since(self.looked).min(LONGEST_RECENT));
+            self.recent_until = self.recent_until.max(recent_until);
+        }
+        self.looked = now;
+        self.overdue_at = self.next_look(config).after(config.heartbeat_interval);
+        late
     }
 }
 
@@ -47,13 +93,38 @@ impl PauseDetector {
 mod tests {
     use super::*;
 
-    #[test]
-    fn late_is_who_did_not_run_when_he_wanted_to() {
-        let config = Config {
+    fn config() -> Config {
+        Config {
             election_timeout: Duration::from_secs(1),
             ..Config::default()
+        }
+    }
+
+    #[test]
+    fn a_pause_shows_before_and_shortly_after_the_node_has_noticed_it() {
+        let mut detector = PauseDetector::starting(Time(0), &config());
+        let seen = |detector: PauseDetector, millis: u64| {
+            let now = Time(millis * 1000);
+            (
+                detector.unread_for(now).as_millis(),
+                detector.is_pause_recent(now),
+            )
         };
-        let mut pause_detector = PauseDetector::starting(Time(0));
+        assert_eq!(seen(detector, 250), (0, false));
+        assert_eq!(seen(detector, 1000), (1000, true));
+        detector.look(Time(1_000_000), &config());
+        assert_eq!(seen(detector, 1100), (1100, true));
+        for millis in (1200..2000).step_by(200) {
+            detector.look(Time(millis * 1000), &config());
+            assert_eq!(seen(detector, millis), (0, true));
+        }
+        assert_eq!(seen(detector, 2000), (0, false));
+    }
+
+    #[test]
+    fn late_is_who_did_not_run_when_he_wanted_to() {
+        let config = config();
+        let mut pause_detector = PauseDetector::starting(Time(0), &config);
         let mut look = |millis: u64| {
             let by = pause_detector.look(Time(millis * 1000), &config);
             by.map(|by| by.as_millis())

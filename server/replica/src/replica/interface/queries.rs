@@ -9,6 +9,7 @@ use raftkv_raft::{self as raft, Time};
 use super::{Phase, Replica};
 use crate::replica::formed::Formed;
 use crate::replica::formed::alarms::Alarms;
+use crate::replica::formed::pause_detector::PauseDetector;
 use crate::replica::peers::settings::DifferingSetting;
 use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::shared::mode::{Gate, Mode, Outage, SHUTTING_DOWN};
@@ -157,6 +158,12 @@ impl Replica {
     pub fn local_watch_start(&self) -> Option<Header> {
         let formed = self.formed().filter(|_| !self.is_stopping)?;
         formed.local_watch_start(&self.out)
+    }
+
+    /// What the node knows about its own pauses, after a poll; `None`: it has no log yet.
+    #[must_use]
+    pub fn pause_detector(&self) -> Option<PauseDetector> {
+        self.formed().map(|formed| formed.pause_detector)
     }
 
     /// Identity of the node's data directory.

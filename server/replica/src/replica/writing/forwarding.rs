@@ -1,5 +1,5 @@
 //! Requests that this node has forwarded to the leader, because only a leader can carry them out. A request is
-//! forwarded once, and sent again only if it has certainly had no effect.
+//! forwarded once, and sent again only if no leader has taken it.
 //!
 //! The answer to a write waits until this node has applied it, so that the client's next local read sees it.
 
@@ -305,15 +305,20 @@ fn is_urgent(response: &Response) -> bool {
     }
 }
 
-/// Returns whether the request has had no effect, and another node may accept it. Such a refusal describes the node that gave
+/// Returns whether the request was not taken, and another node may accept it. Such a refusal describes the node that gave
 /// it. A client that read "replace this node" in the answer of a healthy follower would replace the wrong one.
+///
+/// A write that a leader has lost is not sent again (R161). The partition that has cost it its place can also hold up the news that its
+/// client has given up.
 fn is_not_leader(response: &Response) -> bool {
-    let is_passed_over = |code| {
-        planted!("refusal_of_a_former_leader_passed_on" if code == ErrorCode::NoLeader => return false);
-        matches!(
-            code,
-            ErrorCode::NotLeader | ErrorCode::NotServing | ErrorCode::NoLeader
-        )
+    let Err(failure) = &response.outcome else {
+        return false;
     };
-    matches!(&response.outcome, Err(failure) if is_passed_over(failure.code) && Reason::of(failure) != Some(Reason::OutdatedRights))
+    let (code, reason) = (failure.code, Reason::of(failure));
+    planted!("refusal_of_a_former_leader_passed_on" if code == ErrorCode::NoLeader => return false);
+    planted!("overwritten_write_sent_again" if reason == Some(Reason::LostByLeader) => return true);
+    matches!(
+        code,
+        ErrorCode::NotLeader | ErrorCode::NotServing | ErrorCode::NoLeader
+    ) && !matches!(reason, Some(Reason::OutdatedRights | Reason::LostByLeader))
 }

@@ -1,6 +1,7 @@
 //! Pending writes: first they wait until they are proposed, and then until their log entry is applied.
 
 mod admission;
+mod after_pause;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod proposals;
@@ -12,6 +13,7 @@ mod window;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, TxnResult};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{EntryId, Index, ProposeError, RoleName, Term, Time};
@@ -25,6 +27,7 @@ use crate::replica::shared::expiry::Expiry;
 use crate::replica::shared::outbox::{Outbox, Ticket};
 use crate::store::Outcome;
 use admission::Admission;
+use after_pause::AfterPause;
 use renewals::Renewals;
 use surveys::Surveys;
 
@@ -73,6 +76,7 @@ pub(crate) struct Writes {
     renewals: Renewals,
     surveys: Surveys,
     throttle: Throttle,
+    after_pause: AfterPause,
     /// Writes that wait for a leader.
     parked: Vec<WaitingWrite>,
     /// Time at which they are tried again, if a leader is known.
@@ -105,6 +109,7 @@ impl Writes {
             renewals: Renewals::default(),
             surveys: Surveys::default(),
             throttle: Throttle::default(),
+            after_pause: AfterPause::default(),
             parked: Vec::new(),
             retry_at: Time(0),
             parked_until: Time::NEVER,
@@ -137,6 +142,16 @@ impl Writes {
     pub(crate) fn stepped_down(&mut self) {
         let waiting = self.admission.reset();
         self.fresh.splice(..0, self.renewals.take().chain(waiting));
+    }
+
+    /// Ends the writes that wait for their turn, because this node has lost its leadership. They share the fate of those that were
+    /// proposed: their clients may be behind the same partition, and may have given up unheard (R161).
+    pub(crate) fn end_queued(&mut self, core: &Core, out: &mut Outbox) {
+        planted!("queued_write_outlasts_its_leader" => return);
+        let message = Reason::lost_by_leader("this write was still waiting for its turn");
+        for write in self.admission.take(|write| !renewals::is_renewal(write)) {
+            out.answer(write.ticket, core.refusal(ErrorCode::NoLeader, &message));
+        }
     }
 
     pub(crate) fn push(&mut self, write: WaitingWrite) {
@@ -183,6 +198,7 @@ impl Writes {
             self.parked_until
                 .min(self.proposed_until)
                 .min(self.surveys.next_deadline())
+                .min(self.after_pause.next_deadline())
         } else {
             Time(0)
         }
@@ -205,6 +221,7 @@ impl Writes {
             .chain(self.admission.take(is_taken))
             .chain(self.parked.extract_if(.., |write| is_taken(write)))
             .chain(self.surveys.take(is_taken))
+            .chain(self.after_pause.take(is_taken))
             .map(|write| write.ticket)
             .collect()
     }
@@ -214,6 +231,7 @@ impl Writes {
         let is_other = |write: &mut WaitingWrite| !renewals::is_renewal(write);
         let fresh = self.fresh.extract_if(.., is_other);
         let others = fresh.chain(self.parked.extract_if(.., is_other));
+        let others = others.chain(self.after_pause.take(|_| true));
         others.map(|write| write.ticket).collect()
     }
 
@@ -299,6 +317,7 @@ impl Writes {
         flush: Option<FlushRate>,
         out: &mut Outbox,
     ) -> Vec<(Address, Forwarded)> {
+        self.wait_after_pause(now);
         let mut forwarded = Vec::new();
         if core.raft.role() == RoleName::Leader {
             self.admit(core, now, flush, out);
@@ -463,12 +482,8 @@ impl Writes {
                 }
                 Settled::Displaced(ticket) => {
                     mark("waiting write displaced by another term");
-                    let response = core.refusal(
-                        ErrorCode::NoLeader,
-                        "leadership changed and another entry replaced this write in the log: it was not \
-                         applied and never will be",
-                    );
-                    out.answer(ticket, response);
+                    let message = Reason::lost_by_leader("another entry replaced this write in the log");
+                    out.answer(ticket, core.refusal(ErrorCode::NoLeader, &message));
                 }
                 Settled::Unseen { ticket, only_reads } => {
                     let response = core.unanswered(
