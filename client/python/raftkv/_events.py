@@ -13,12 +13,17 @@ class BatchReader:
     """Groups events into batches. Only the last event of a revision or snapshot has an id."""
 
     def __init__(self) -> None:
-        self._rest = b""
+        self._pieces: list[bytes] = []
         self._events: list[Event] = []
 
     def feed(self, data: bytes) -> Iterator[tuple[str, Batch]]:
         """Yields the batches that these bytes complete, each with the id from which a watch continues after it."""
-        *blocks, self._rest = (self._rest + data).split(b"\n\n")
+        self._pieces.append(data)
+        # A large value arrives in many pieces, and each search would copy all of them.
+        if b"\n" not in data:
+            return
+        *blocks, rest = b"".join(self._pieces).split(b"\n\n")
+        self._pieces = [rest]
         for block in blocks:
             lines = (line.partition(": ") for line in block.decode().split("\n"))
             fields = {name: value for name, _, value in lines}

@@ -46,7 +46,10 @@ async function* read(chunks: AsyncIterable<Buffer>): AsyncGenerator<[string, Bat
   let events: WatchEvent[] = [];
   let rest = '';
   for await (const chunk of chunks) {
-    const blocks = (rest + decoder.decode(chunk, { stream: true })).split('\n\n');
+    rest += decoder.decode(chunk, { stream: true });
+    // A large value arrives in many chunks, and each search would copy all of them.
+    if (!chunk.includes('\n')) continue;
+    const blocks = rest.split('\n\n');
     rest = blocks.pop() ?? '';
     for (const block of blocks) {
       const lines = block.split('\n');
