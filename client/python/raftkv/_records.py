@@ -8,6 +8,7 @@ from typing import Any
 
 from ._bounds import Bounds
 from ._keys import Json, from_json, to_bytes, to_json, to_key
+from ._layers import Layers
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,20 +117,22 @@ class View(Mapping[str, Record]):
     revision: int
     """The revision of the store that the view shows."""
 
-    def __init__(self, records: dict[str, Record], revision: int, bounds: Bounds | None = None) -> None:
+    def __init__(self, records: Layers[Record], revision: int, bounds: Bounds | None = None) -> None:
         self._records, self.revision, self._bounds = records, revision, bounds
 
     def __getitem__(self, key: str) -> Record:
         key = to_key(key)
-        if key not in self._records and self._bounds:
+        if record := self._records.get(key):
+            return record
+        if self._bounds:
             self._bounds.check(key)
-        return self._records[key]
+        raise KeyError(key)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._records)
+        return iter(self._records.all())
 
     def __len__(self) -> int:
-        return len(self._records)
+        return len(self._records.all())
 
 
 def record_of(document: Json) -> Record:

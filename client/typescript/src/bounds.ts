@@ -11,14 +11,15 @@ export class Bounds {
     this.#fields = fields;
   }
 
-  /** Returns a map whose reads throw for a key outside of the range. It still equals a plain `Map`. */
-  records(entries: Iterable<[string, KeyValue]>): Map<string, KeyValue> {
-    const records = new Map(entries);
-    const get = (key: string): KeyValue | undefined => {
-      const record = Map.prototype.get.call(records, key) as KeyValue | undefined;
-      if (!record) this.#check(key);
-      return record;
-    };
+  /** Passes on the result of a lookup, but throws if it has missed a key outside of the range. */
+  checked(key: string, record: KeyValue | undefined): KeyValue | undefined {
+    if (!record) this.#check(key);
+    return record;
+  }
+
+  /** Makes the reads of a map throw for a key outside of the range. It still equals a plain `Map`. */
+  guard(records: Map<string, KeyValue>): Map<string, KeyValue> {
+    const get = (key: string) => this.checked(key, Map.prototype.get.call(records, key) as KeyValue | undefined);
     return Object.defineProperties(records, { get: { value: get }, has: { value: (key: string) => !!get(key) } });
   }
 

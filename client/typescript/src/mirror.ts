@@ -6,6 +6,7 @@ import { Bounds } from './bounds.js';
 import { Moment, sleep } from './clock.js';
 import { Closed, messageOf, Refused } from './errors.js';
 import { toKey, type Data, type Fields } from './keys.js';
+import { Layers } from './layers.js';
 import { serializable, type Batch, type KeyValue } from './records.js';
 import type { Query, Transport } from './transport.js';
 import { batches, Ending } from './watch.js';
@@ -14,9 +15,41 @@ const REFUSED_PAUSE_MS = 1000;
 
 /** The state of a mirror. It never changes, and has only whole transactions. */
 export interface View {
-  /** The records by key, in no particular order. */
+  /** The records by key, in no particular order. The first use after a change copies them all. */
   records: ReadonlyMap<string, KeyValue>;
   revision: bigint;
+  /** Like `records.get`, but copies nothing. */
+  get: (key: Data) => KeyValue | undefined;
+}
+
+/** The records between two changes, which all views of that time share. */
+class State {
+  readonly layers: Layers;
+  readonly bounds: Bounds;
+  #map: Map<string, KeyValue> | undefined;
+
+  constructor(layers: Layers, bounds: Bounds) {
+    this.layers = layers;
+    this.bounds = bounds;
+  }
+
+  readonly get = (data: Data): KeyValue | undefined => {
+    const key = toKey(data);
+    return this.bounds.checked(key, this.layers.get(key));
+  };
+
+  view(revision: bigint): View {
+    const map = () => (this.#map ??= this.bounds.guard(this.layers.toMap()));
+    const view = {
+      get records() {
+        return map();
+      },
+      revision,
+      get: this.get,
+    };
+    // The method is not enumerable, so a view can still be cloned and compared.
+    return serializable(Object.defineProperty(view, 'get', { enumerable: false }));
+  }
 }
 
 /**
@@ -25,9 +58,7 @@ export interface View {
  */
 export class Mirror implements AsyncIterable<View>, Disposable {
   readonly #ending: Ending;
-  readonly #bounds: Bounds;
-  #records = new Map<string, KeyValue>();
-  #isShared = false;
+  #state: State;
   #revision = 0n;
   #updates = 0;
   #contact = new Moment();
@@ -35,7 +66,7 @@ export class Mirror implements AsyncIterable<View>, Disposable {
   #readers: (() => void)[] = [];
 
   private constructor(ending: Ending, bounds: Bounds) {
-    this.#bounds = bounds;
+    this.#state = new State(new Layers(), bounds);
     this.#ending = ending;
     ending.signal.addEventListener('abort', () => this.#notify());
   }
@@ -60,7 +91,7 @@ export class Mirror implements AsyncIterable<View>, Disposable {
    */
   get(key: Data): KeyValue | undefined {
     this.#check();
-    return this.#records.get(toKey(key));
+    return this.#state.get(key);
   }
 
   /** Like `get`, for the value as parsed JSON. Nothing checks that the result is a `T`. */
@@ -71,8 +102,7 @@ export class Mirror implements AsyncIterable<View>, Disposable {
   /** Returns the current state, without a request. Throws if the mirror is closed or refused. */
   view(): View {
     this.#check();
-    this.#isShared = true;
-    return serializable({ records: this.#records, revision: this.#revision });
+    return this.#state.view(this.#revision);
   }
 
   /**
@@ -148,12 +178,8 @@ export class Mirror implements AsyncIterable<View>, Disposable {
     this.#revision = revision;
     this.#contact = new Moment();
     if (events.length === 0 && !isSnapshot) return;
-    if (isSnapshot || this.#isShared) this.#records = this.#bounds.records(isSnapshot ? [] : this.#records);
-    this.#isShared = false;
-    for (const { key, record } of events) {
-      if (record) this.#records.set(key, record);
-      else this.#records.delete(key);
-    }
+    const { layers, bounds } = this.#state;
+    this.#state = new State((isSnapshot ? new Layers() : layers).with(events), bounds);
     this.#updates++;
     this.#notify();
   }

@@ -98,7 +98,7 @@ export class Queues {
     try {
       for await (const view of mirror) {
         // An older view is from a node that lags.
-        if (view.revision >= revision && view.records.get(key)?.createRevision !== revision) return;
+        if (view.revision >= revision && view.get(key)?.createRevision !== revision) return;
       }
     } finally {
       mirror.close();

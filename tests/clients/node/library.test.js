@@ -227,6 +227,27 @@ test('a view refuses a key outside of its range', async () => {
   assert.deepEqual(records, new Map([[`${prefix}c`, part.get(`${prefix}c`)]]));
 });
 
+test('each view keeps its state through later changes', async () => {
+  const prefix = newPrefix();
+  const keys = Array.from({ length: 100 }, (_, number) => `${prefix}${number}`);
+  await client.transact({ then: keys.map(key => Op.put(key, 'first')) });
+  const views = (await client.mirror({ prefix }))[Symbol.asyncIterator]();
+  const model = new Map(keys.map(key => [key, 'first']));
+  const states = [[(await views.next()).value, new Map(model)]];
+  for (let step = 0; step < 60; step++) {
+    const key = keys[(step * step) % 41];
+    if (step % 3 === 0 && model.delete(key)) await client.delete(key);
+    else await client.set(key, model.set(key, `${step}`).get(key));
+    states.push([(await views.next()).value, new Map(model)]);
+  }
+  for (const [view, expected] of states) {
+    assert.deepEqual(keys.map(key => view.get(key)?.text), keys.map(key => expected.get(key)));
+    assert.deepEqual(new Map([...view.records].map(([key, record]) => [key, record.text])), expected);
+    assert.equal(structuredClone(view).records.size, expected.size);
+  }
+  assert.throws(() => states[0][0].get('outside'), TypeError);
+});
+
 test('a registration ends with its client', async () => {
   const [key, other] = [`${newPrefix()}a`, new Client({ timeoutMs: 90_000 })];
   await other.register(key, '', { ttlMs });

@@ -281,6 +281,26 @@ with client.mirror(raftkv.Range(P + "a", P + "d")) as part:
 
 
 @Scenario(ONCE)
+async def each_view_keeps_its_state_and_a_change_copies_little(t: Trial) -> None:
+    source = """
+import random, tracemalloc
+from raftkv._layers import Layers
+draw, keys = random.Random(1), [str(number) for number in range(300)]
+states = [(Layers(), {})]
+for step in range(1, 1000):
+    layers, model = states[-1]
+    changes = [(draw.choice(keys), draw.choice([step, step, None])) for _ in range(draw.choice([1, 1, 1, 40]))]
+    states.append((layers.changed(changes), {key: value for key, value in (model | dict(changes)).items() if value}))
+print(all(layers.all() == model and [*map(layers.get, keys)] == [*map(model.get, keys)] for layers, model in states))
+large = [Layers().changed((str(number), 1) for number in range(100_000))]
+tracemalloc.start()
+for key in keys:
+    large.append(large[-1].changed([(key, 2)]))
+print(tracemalloc.get_traced_memory()[0] < 1_000_000)"""
+    await prints(t, source, "True", "True")
+
+
+@Scenario(ONCE)
 async def a_registration_stays_with_its_process_and_ends_with_it(t: Trial) -> None:
     source = """
 client.register(P + "a", "here", ttl=3600)

@@ -11,6 +11,7 @@ from .._bounds import Bounds
 from .._clock import Moment
 from .._errors import Closed, Unavailable, log
 from .._keys import Data, to_key
+from .._layers import Layers
 from .._records import Batch, Record, View
 from . import runtime
 from .transport import Transport
@@ -32,9 +33,7 @@ class Mirror:
     def __init__(self, transport_of_process: Callable[[], Transport], query: dict[str, bytes]) -> None:
         self._bounds = Bounds(query)
         self._transport_of_process, self._query = transport_of_process, {**query, "snapshot": True}
-        self._records: dict[str, Record] = {}
-        self._is_shared = False
-        """A view has the records, so the next change needs a copy of them."""
+        self._records = Layers[Record]()
         self._is_whole = False
         """False before the first snapshot, and in a child process that was forked in the middle of a change."""
         self._revision = self._updates = 0
@@ -104,7 +103,6 @@ class Mirror:
     def _view_and_updates(self) -> tuple[View, int]:
         with self._live_transport().mutex:
             self._check()
-            self._is_shared = True
             return View(self._records, self._revision, self._bounds), self._updates
 
     def _check(self) -> None:
@@ -155,13 +153,8 @@ class Mirror:
             if not (batch.events or batch.is_snapshot):
                 return
             self._is_whole = False
-            if batch.is_snapshot or self._is_shared:
-                self._records, self._is_shared = {} if batch.is_snapshot else dict(self._records), False
-            for event in batch.events:
-                if event.record:
-                    self._records[event.key] = event.record
-                else:
-                    self._records.pop(event.key, None)
+            before = Layers[Record]() if batch.is_snapshot else self._records
+            self._records = before.changed((event.key, event.record) for event in batch.events)
             self._is_whole, self._is_starting, self._error = True, False, None
             self._updates += 1
         self._changed.notify()
