@@ -100,6 +100,9 @@ fn oldest_with(
 
 /// Returns the oldest revision that remains when history files are deleted, oldest first, until the limits
 /// hold; `None` if the limits hold already.
+///
+/// The last revision of a memtable that is merely too old remains. The change that has replaced it may be recent, and an
+/// undo of that change needs the state before it.
 fn oldest_within(
     history: &HistoryStatistics,
     limits: HistoryLimits,
@@ -113,7 +116,8 @@ fn oldest_within(
     let mut oldest = None;
     for memtable in flushed.take_while(|memtable| memtable.number < newest) {
         let is_young = now_us.saturating_sub(memtable.log_times_us.1) <= limits.max_age_us;
-        if is_young && events <= limits.max_events && bytes <= limits.max_bytes && files <= max_files {
+        let fits = events <= limits.max_events && bytes <= limits.max_bytes && files <= max_files;
+        if is_young && fits {
             break;
         }
         events -= memtable.events;
@@ -121,7 +125,7 @@ fn oldest_within(
         files -= 2;
         oldest = memtable
             .revisions
-            .map(|(_, last)| Revision(last.0 + 1))
+            .map(|(_, last)| if fits { last } else { Revision(last.0 + 1) })
             .or(oldest);
     }
     oldest
@@ -200,7 +204,7 @@ mod tests {
 
     #[test]
     fn limits_of_the_operator_always_hold() {
-        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.age = false), 60);
+        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.age = false), 61);
         assert_eq!(minutes_kept(5, |leeway| leeway.defaults.events = false), 80);
         assert_eq!(minutes_kept(5, |leeway| leeway.defaults.bytes = false), 5);
     }
@@ -208,6 +212,6 @@ mod tests {
     #[test]
     fn without_compactions_only_recent_history_exceeds_the_defaults() {
         let kept = |max_bytes| minutes_kept(max_bytes, |leeway| leeway.is_compaction_expected = false);
-        assert_eq!([1, 5, 30, 90].map(kept), [8, 15, 30, 60]);
+        assert_eq!([1, 5, 30, 90].map(kept), [8, 16, 30, 61]);
     }
 }
