@@ -70,6 +70,13 @@ groups:
         annotations:
           summary: "The setting {{ $labels.setting }} of {{ $labels.instance }} differs from that of other members. kvctl status shows the values."
 
+      - alert: RaftkvHistoryShortened
+        expr: max by (job, limit) (raftkv_history_shortened) == 1
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A limit ({{ $labels.limit }}) has made the history of {{ $labels.job }} shorter than --history-seconds, so older changes cannot be undone. Raise that limit or add disk space, as kvctl status advises."
+
       - alert: RaftkvRepair
         expr: raftkv_repair{step!="stopped"} and ignoring (step) (time() - raftkv_repair_timestamp_seconds < 86400) or raftkv_repair{step!~"stopped|done"}
         labels: {severity: ticket}

@@ -101,6 +101,10 @@ pub struct NodeInfo {
     #[doc(hidden)]
     #[serde(skip)]
     pub sites: crate::internal::Sites,
+    /// The age of the oldest change in the node's history, in seconds; `None`: it has no change, or does not report that.
+    /// It follows the sites on the wire, unless it is `None`.
+    #[serde(skip)]
+    pub history_seconds: Option<u64>,
 }
 
 /// Size limits of one node for its own clients, in bytes.
@@ -138,6 +142,7 @@ impl NodeInfo {
             sizes: None,
             repairs: Vec::new(),
             sites: crate::internal::Sites::default(),
+            history_seconds: None,
         }
     }
 }

@@ -92,6 +92,7 @@ pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
     | crate::internal::PIECES
     | crate::internal::FENCING
     | crate::internal::SHARED_SETTINGS
+    | crate::internal::HISTORY_CUTS
     | crate::internal::EXTENSIONS
     | crate::internal::OWNED_COSTS
     | FAIR_SHARES;

@@ -2,6 +2,7 @@
 //! and texts that it puts on the wire never change once released.
 
 mod extensions;
+mod history_cut;
 mod holdings;
 mod lease_pages;
 mod message;
@@ -18,6 +19,7 @@ pub use crate::command::walk::{Part, decode_inner};
 pub use crate::frame::SkippedBody;
 pub use crate::wire::{begin_watch_response, encode_watch_part, peek_request};
 pub use extensions::{EXTENSIONS, ExtensionAnswer, ExtensionCommand, ExtensionRequest, feature_of_extension};
+pub use history_cut::{HISTORY_CUTS, HistoryCut, HistoryLimit};
 pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
 pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore, SHARED_SETTINGS};

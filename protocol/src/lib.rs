@@ -136,7 +136,7 @@ pub use roster::{
 };
 pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubState};
 pub use spans::Spans;
-pub use time_text::{DurationError, format_utc, parse_duration};
+pub use time_text::{DurationError, format_duration, format_utc, parse_duration};
 pub use top::{Consumer, Grouping, Load, MAX_TOP_DEPTH, MAX_TOP_ROWS, TOP_SAMPLE, Top};
 pub use txn::{
     Branch, Compare, Dialect, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS,

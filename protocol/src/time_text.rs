@@ -55,6 +55,22 @@ fn term(number: &str, unit: &str) -> Option<Duration> {
     Some(Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))
 }
 
+/// Formats a duration in its largest unit and the next one, rounded down, such as `45s`, `1h30m` or `7d`.
+#[must_use]
+pub fn format_duration(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let ((large, large_unit), (small, small_unit)) = match seconds {
+        0..60 => return format!("{seconds}s"),
+        60..3_600 => ((60, 'm'), (1, 's')),
+        3_600..86_400 => ((3_600, 'h'), (60, 'm')),
+        86_400.. => ((86_400, 'd'), (3_600, 'h')),
+    };
+    match seconds % large / small {
+        0 => format!("{}{large_unit}", seconds / large),
+        rest => format!("{}{large_unit}{rest}{small_unit}", seconds / large),
+    }
+}
+
 /// Formats a time as in RFC 3339, with milliseconds. Times after the year 9999 become its last moment.
 #[must_use]
 pub fn format_utc(since_1970_us: u64) -> String {
@@ -96,6 +112,15 @@ mod tests {
         ] {
             assert_eq!(parse_duration(text), Err(DurationError::TooLong), "{text}");
         }
+    }
+
+    #[test]
+    fn a_duration_is_written_in_at_most_two_units_and_rounded_down() {
+        assert_eq!(
+            [0, 59, 60, 3_599, 3_659, 5_400, 86_399, 604_800, 608_461]
+                .map(|seconds| format_duration(Duration::from_secs(seconds))),
+            ["0s", "59s", "1m", "59m59s", "1h", "1h30m", "23h59m", "7d", "7d1h"]
+        );
     }
 
     #[test]

@@ -209,3 +209,9 @@ tests:
     promql_expr_test:
       - {expr: &SettingDiffers 'count(ALERTS{alertname="RaftkvSettingDiffers",alertstate="firing"})', eval_time: 0m, exp_samples: []}
       - {expr: *SettingDiffers, eval_time: 65m, exp_samples: [{value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_history_shortened{job="raftkv",limit="volume"}', values: '_ 1x14'}
+    promql_expr_test:
+      - {expr: &HistoryShortened 'count(ALERTS{alertname="RaftkvHistoryShortened",alertstate="firing"})', eval_time: 0m, exp_samples: []}
+      - {expr: *HistoryShortened, eval_time: 10m, exp_samples: [{value: 1}]}

@@ -61,6 +61,11 @@ pub struct StatusDocument {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     lag_seconds: Option<f64>,
+    /// Not in /v1/cluster: the age of the oldest change in this node's history, which is how far an undo reaches back.
+    /// Null if the history has no change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<u64>))]
+    history_seconds: Option<Option<u64>>,
     /// The members as this node knows them. If it is not ready, they may have changed since.
     members: Vec<MemberDocument>,
 }
@@ -99,6 +104,7 @@ impl StatusDocument {
             highest_cluster_version: info.map(|info| info.highest_cluster_version.0.into()),
             preferred_leaders: preferred.map(ToString::to_string).collect(),
             lag_seconds: own_lag_ms.map(lag_seconds),
+            history_seconds: info.map(|info| info.history_seconds),
             members: status.members.iter().map(MemberDocument::new).collect(),
         }
     }

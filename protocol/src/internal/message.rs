@@ -9,7 +9,7 @@ use super::{FENCING, STATEMENTS, Statement};
 use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{FoundRows, PIECES, Pieces, WantedRows};
+use super::{FoundRows, HISTORY_CUTS, HistoryCut, PIECES, Pieces, WantedRows};
 use crate::wire::{BETWEEN_NODES, append, expect_end, take};
 use crate::{
     Address, ClusterId, Introduction, LeaseId, NodeId, PeerMessage, Presence, ProtocolError, RejoinMessage,
@@ -141,6 +141,13 @@ pub enum NodeMessage {
         /// The name and the value of each setting. Values are compared as texts, so their spelling must not change.
         values: Vec<(String, String)>,
     },
+    /// Report of a member that a limit has made the history shorter than its setting.
+    HistoryCut {
+        /// Identity of the member.
+        identity: NodeId,
+        /// The trim and its cause.
+        cut: HistoryCut,
+    },
 }
 
 /// One round of renewals.
@@ -188,6 +195,7 @@ impl Message {
             Message::Node(NodeMessage::Outdated { .. }) if features & STATEMENTS == 0 => {}
             Message::Node(NodeMessage::Superseded { .. }) if features & FENCING == 0 => {}
             Message::Node(NodeMessage::Settings { .. }) if features & SHARED_SETTINGS == 0 => {}
+            Message::Node(NodeMessage::HistoryCut { .. }) if features & HISTORY_CUTS == 0 => {}
             Message::Node(message) if features & NODE_MESSAGES == 0 => {
                 if let Some(released) = message.to_released() {
                     encode_known(&released);

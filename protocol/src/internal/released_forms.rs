@@ -31,6 +31,7 @@ impl NodeMessage {
             | NodeMessage::Outdated { .. }
             | NodeMessage::Offer { .. }
             | NodeMessage::Settings { .. }
+            | NodeMessage::HistoryCut { .. }
             | NodeMessage::Superseded { .. }
             | NodeMessage::AskPieces(_)
             | NodeMessage::Pieces(_) => None,

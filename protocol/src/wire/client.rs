@@ -465,6 +465,11 @@ pub fn encode_response(out: &mut BytesMut, id: RequestId, response: &Response) {
             encoded = postcard::to_allocvec(remaining_ms).expect("plain data always encodes");
             &encoded
         }
+        Ok(Answer::NodeInfo(info)) if info.history_seconds.is_some() => {
+            let fields = (&info.repairs, &info.sites, info.history_seconds);
+            encoded = postcard::to_allocvec(&fields).expect("plain data always encodes");
+            &encoded
+        }
         Ok(Answer::NodeInfo(NodeInfo { repairs, sites, .. })) if *sites != Default::default() => {
             encoded = postcard::to_allocvec(&(repairs, sites)).expect("plain data always encodes");
             &encoded
@@ -628,10 +633,12 @@ fn answer(
         // Earlier versions send no repairs. Later ones may send unknown kinds, and further fields.
         Outcome::NodeInfo(info) => {
             let (repairs, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let sites = postcard::from_bytes(rest).unwrap_or_default();
+            let (sites, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+            let history_seconds = postcard::from_bytes(rest).unwrap_or_default();
             return Ok(Ok(Answer::NodeInfo(NodeInfo {
                 repairs,
                 sites,
+                history_seconds,
                 ..info
             })));
         }

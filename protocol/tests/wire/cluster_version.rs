@@ -38,6 +38,16 @@ fn repairs_follow_the_fields_that_older_clients_read() {
 }
 
 #[test]
+fn the_age_of_the_history_follows_the_repairs_and_the_sites() {
+    let mut info = NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2);
+    info.history_seconds = Some(300);
+    assert_answer(
+        Answer::NodeInfo(info),
+        &[23, 1, 1, 2, 0, 0, 0, 0, 0, 0, 1, 0xac, 2],
+    );
+}
+
+#[test]
 fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
     let (from, identity, highest, number) = ("a".into(), NodeId(7), ClusterVersion::V2, 9);
     for (message, golden) in [

@@ -275,3 +275,24 @@ fn a_report_of_settings_keeps_its_bytes_and_reaches_no_older_node() {
     );
     assert!(nothing.is_empty());
 }
+
+#[test]
+fn a_cut_of_the_history_keeps_its_bytes_and_reaches_no_older_node() {
+    use raftkv_protocol::internal::HistoryLimit::{Events, LowDisk, Revisions, Size, Volume};
+    use raftkv_protocol::internal::{HISTORY_CUTS, HistoryCut};
+    for (limit, number) in [Size, Events, Revisions, Volume, LowDisk].into_iter().zip(0..) {
+        let (identity, oldest, log_time_us) = (NodeId(7), raftkv_protocol::Revision(8), 9);
+        let cut = HistoryCut {
+            oldest,
+            log_time_us,
+            limit,
+        };
+        let message = NodeMessage::HistoryCut { identity, cut };
+        let encoded = sent(&message, KNOWN_FEATURES);
+        assert_eq!(encoded[2..], [0x12, 7, 8, 9, number]);
+        assert_eq!(Message::decode(encoded), Ok(Message::Node(message.clone())));
+        let mut nothing = bytes::BytesMut::new();
+        Message::Node(message).encode(&mut nothing, KNOWN_FEATURES & !HISTORY_CUTS);
+        assert!(nothing.is_empty());
+    }
+}

@@ -411,7 +411,7 @@ fn status_reports_the_node() {
             r#","term":3,"commit_index":8,"applied_index":7,"revision":9,"#,
             r#""cluster_id":"00000000000000c1","version":"1.2.3","#,
             ready,
-            r#","warnings":[],"highest_cluster_version":2"#,
+            r#","warnings":[],"highest_cluster_version":2,"history_seconds":null"#,
             r#","members":[{"id":"n1","address":"h:1","http":null,"voter":true}]}"#,
         ];
         assert_eq!((status(&answer), &answer.1), ("200", &expected.concat()));

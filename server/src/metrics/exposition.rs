@@ -61,6 +61,7 @@ impl Collector for StatisticsCollector {
             to.followers(&formed.followers)?;
             to.state(formed)?;
         }
+        to.history(statistics)?;
         to.idempotency_keys(statistics)?;
         to.events(&statistics.events)?;
         to.requests(&statistics.requests)?;
@@ -220,6 +221,23 @@ impl Writer<'_> {
             followers
                 .iter()
                 .map(|follower| (member(follower), flag(follower.needs_snapshot))),
+        )
+    }
+
+    fn history(&mut self, statistics: &Statistics) -> fmt::Result {
+        if let Some(age) = statistics.info.history_seconds {
+            self.gauge(
+                "raftkv_history_seconds",
+                "Age of the oldest change in this node's history, which is how far an undo reaches back.",
+                age,
+            )?;
+        }
+        self.gauges(
+            "raftkv_history_shortened",
+            "1: this limit has made the history shorter than --history-seconds.",
+            statistics
+                .short_history
+                .map(|limit| ([("limit", limit.name())], 1_u64)),
         )
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use raftkv_protocol::internal::HistoryLimit;
 use raftkv_protocol::{MemberId, NodeInfo};
 
 use super::etcd::CallStatistics;
@@ -27,6 +28,8 @@ pub(crate) struct Statistics {
     pub(crate) warnings: Vec<Warning>,
     /// The settings in which this node differs from the other members.
     pub(crate) differing_settings: Vec<crate::internal::DifferingSetting>,
+    /// The limit that has made the history shorter than its setting.
+    pub(crate) short_history: Option<HistoryLimit>,
     /// The members with a nearly full disk or with other data.
     pub(crate) alarms: Alarms,
     /// `None` until the node belongs to a cluster.

@@ -108,6 +108,7 @@ fn leader() -> Statistics {
         raftkv_protocol::RepairStep::CatchingUp,
     )];
     info.repairs[0].copied_bytes = 23;
+    info.history_seconds = Some(27);
     info.sites.preferred = vec!["node1".into()];
     info.sites.lags_ms = vec![("node3".into(), Some(1500)), ("node4".into(), None)];
     Statistics {
@@ -124,6 +125,7 @@ fn leader() -> Statistics {
             name: "history-mib".to_owned(),
             warning: String::new(),
         }],
+        short_history: Some(raftkv_protocol::internal::HistoryLimit::Size),
         alarms: Default::default(),
         idempotency_keys: Some(crate::store::IdempotencyKeys {
             count: 25,
@@ -197,6 +199,8 @@ fn a_leader_reports_what_it_is() {
         "raftkv_term 7",
         "raftkv_idempotency_keys 25",
         "raftkv_idempotency_window_seconds 26.0",
+        "raftkv_history_seconds 27",
+        "raftkv_history_shortened{limit=\"history-mib\"} 1",
         "raftkv_is_leader 1",
         "raftkv_is_voter 1",
         "raftkv_voters 2",

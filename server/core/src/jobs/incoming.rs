@@ -224,6 +224,7 @@ impl<D: Directory> Incoming<D> {
     }
 
     fn keep(&self, received: Received<D::Base, D::Disk>) -> ReceivedState {
+        let history = received.history.statistics();
         self.received.lock().push(ReceivedStore {
             files: StoreFiles {
                 number: received.store,
@@ -238,6 +239,7 @@ impl<D: Directory> Incoming<D> {
             store: received.store,
             flush_metadata: received.flush_metadata,
             tables: received.tables,
+            history,
         }
     }
 

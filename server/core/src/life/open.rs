@@ -142,6 +142,7 @@ pub(super) fn whole<D: Directory>(
     }
     let (restored_log, log) = recovered.map(RestoredLog::of).unzip();
     found.log_extents = log.as_ref().map(Log::extents).unwrap_or_default();
+    found.history = Some(history.statistics());
     let restored = restored_log.map(|log| Restored {
         log,
         store,

@@ -178,6 +178,11 @@ impl Formed {
         self.flushes.log_found(&self.core, extents);
     }
 
+    /// Dates the history that earlier processes have written.
+    pub(super) fn history_found(&mut self, history: &HistoryStatistics) {
+        self.flushes.history_found(history);
+    }
+
     fn handle_message(&mut self, now: Time, message: NodeMessage, out: &mut Outbox) {
         let (peers, core) = (&mut self.peers, &mut self.core);
         match message {
@@ -225,6 +230,7 @@ impl Formed {
             NodeMessage::Settings { identity, values } => {
                 peers.settings_received(core, now, (identity, values), out)
             }
+            NodeMessage::HistoryCut { identity, cut } => self.flushes.cuts.received(core, identity, cut),
             NodeMessage::AskPieces(request) => self.repair.pieces_asked(core, *request),
             NodeMessage::Pieces(answer) => self.repair.pieces_answered(core, now, *answer),
         }
@@ -444,6 +450,7 @@ impl Formed {
             members,
             received,
         } = new;
+        let history = received.history.clone();
         self.core.replace_state(members, received);
         self.unapplied.clear();
         self.starting.state_replaced();
@@ -456,7 +463,7 @@ impl Formed {
         self.ranges.release_kept_states(out);
         self.integrity.state_replaced();
         self.discarding.state_replaced();
-        self.flushes.state_replaced(&mut self.core, now);
+        self.flushes.state_replaced(&mut self.core, now, &history);
         self.repair.state_replaced(&mut self.core, now);
         self.writes.end_replaced(&self.core, last.index, out);
         self.core

@@ -77,6 +77,7 @@ pub mod unstable {
     pub use crate::replica::shared::input::{Handled, Input, Patience, ReadOptions};
     pub use crate::replica::shared::mode::{Gate, Handshake, Mode, Outage};
     pub use crate::replica::shared::space::Measurement;
+    pub use crate::replica::storage::history_cuts::ShortHistory;
     pub use crate::replica::transfer::backups::place_to_abandon;
     pub use crate::replica::types::carried::PartOutcome;
     pub use crate::replica::types::config::ReplicaSettings;

@@ -47,6 +47,7 @@ impl NodeLoop {
     pub(super) fn statistics(&self) -> Statistics {
         let mut info = self.node.info();
         info.sites = self.node.sites(self.clock.now());
+        info.history_seconds = self.node.history_seconds(self.clock.now());
         Statistics {
             node: self.node.statistics(self.clock.now()),
             backlog: self.node.backlog(self.clock.now()),
@@ -54,6 +55,7 @@ impl NodeLoop {
             member_id: self.node.member_id(),
             warnings: self.node.warnings(self.clock.now()),
             differing_settings: self.node.differing_settings(self.clock.now()),
+            short_history: self.node.short_history(self.clock.now()).map(|short| short.limit),
             alarms: self.node.alarms(self.clock.now()),
             idempotency_keys: self.node.idempotency_keys(self.clock.now()),
             repair_times: self.repairs.times(),

@@ -19,6 +19,7 @@ mod former_places;
 mod founding;
 mod gate;
 mod histories;
+mod history_reach;
 mod homes;
 mod joining;
 mod local_watches;

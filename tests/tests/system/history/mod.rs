@@ -1,5 +1,6 @@
 //! History, diff and undo with whole servers: over HTTP, in the client library and in kvctl.
 
+mod age;
 mod ranges;
 mod undo;
 

@@ -275,7 +275,10 @@ fn a_node_without_tls_starts_only_in_a_trusted_network_and_accepts_tokens_there(
     ok(network.curl(&format!(
         "--fail --oauth2-bearer {token} http://192.0.2.1:8001/v1/kv/key -X PUT -d value"
     )));
-    assert_eq!(kvctl("status").stderr, "cluster version 7 of 7\n");
+    let remarks = kvctl("status").stderr;
+    let (age, others) = remarks.split_once('\n').expect("two lines");
+    assert!(age.starts_with("history reaches back "), "{remarks}");
+    assert_eq!(others, "cluster version 7 of 7\n");
 
     // Users do not keep a stranger from acting as a node.
     node.stop();

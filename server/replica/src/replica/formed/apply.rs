@@ -170,7 +170,7 @@ impl Formed {
             if self.core.store.ends_events_before(entry)
                 && let Some(events) = self.core.store.take_events()
             {
-                self.flushes.note_recorded(&events);
+                self.flushes.note_recorded(&self.core, &events);
                 out.push(Output::Record(events));
             }
             let (event_bytes, is_sweep) = (self.core.store.event_bytes(), self.core.store.is_within_entry());
@@ -205,7 +205,7 @@ impl Formed {
         self.writes.progressed(now, last, waited);
         self.core.clock.applied(last, self.core.store.log_time_us(), now);
         if let Some(events) = self.core.store.take_events() {
-            self.flushes.note_recorded(&events);
+            self.flushes.note_recorded(&self.core, &events);
             out.push(Output::Record(events));
         }
         self.flushes.batch_applied(&self.core, out);

@@ -52,6 +52,7 @@ impl Formed {
     /// Follows a step in the repair of history. Backups may refer to the values that it deletes.
     pub(in crate::replica) fn history_repair(&mut self, repair: &HistoryRepair, out: &mut Outbox) {
         self.discarding.follow_history(&self.core, repair);
+        self.flushes.times.forget_before(repair.oldest_kept);
         if !repair.is_done && repair.has_value {
             self.end_backups(
                 "this node has given up damaged history: start the backup again",

@@ -4,6 +4,8 @@
 //! committed configuration counts its vote, unless it is meant to be a learner (R103). It neither lags for long nor waits
 //! for disk space. A ready node can still report problems.
 
+use std::time::Duration;
+
 use raftkv_protocol::{NodeName, RoleName, Status};
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{self as raft, Time};
@@ -11,6 +13,7 @@ use raftkv_raft::{self as raft, Time};
 use super::Formed;
 use crate::replica::peers::standing::ALIVE;
 use crate::replica::shared::core::Core;
+use crate::replica::storage::history_cuts::ShortHistory;
 
 impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
@@ -51,6 +54,14 @@ impl Formed {
                 .flatten()
                 .reduce(|all, next| all + "; " + &next),
         }
+    }
+
+    pub(in crate::replica) fn history_age(&self, now: Time) -> Option<Duration> {
+        self.flushes.times.age(&self.core, now)
+    }
+
+    pub(in crate::replica) fn short_history(&self, now: Time) -> Option<ShortHistory> {
+        self.flushes.cuts.warning(&self.core, now)
     }
 
     /// The first condition of readiness that does not hold.

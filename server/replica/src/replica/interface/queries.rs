@@ -12,6 +12,7 @@ use crate::replica::formed::alarms::Alarms;
 use crate::replica::peers::settings::DifferingSetting;
 use crate::replica::peers::standing::loss::RejoinProgress;
 use crate::replica::shared::mode::{Gate, Mode, Outage, SHUTTING_DOWN};
+use crate::replica::storage::history_cuts::ShortHistory;
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::restart::Restart;
 use crate::replica::{Backlog, NodeStatistics, Quarantine, ScrubStatus, Warning};
@@ -143,6 +144,19 @@ impl Replica {
         self.formed()
             .map(|formed| formed.differing_settings(now))
             .unwrap_or_default()
+    }
+
+    /// The age of the oldest change in this node's history, in whole seconds; `None`: it has none.
+    #[must_use]
+    pub fn history_seconds(&self, now: Time) -> Option<u64> {
+        Some(self.formed()?.history_age(now)?.as_secs())
+    }
+
+    /// The limit that has made the history shorter than its setting, if any. That is no [`Warning`], because no data is in
+    /// danger, and installed alert rules page for each new kind of those.
+    #[must_use]
+    pub fn short_history(&self, now: Time) -> Option<ShortHistory> {
+        self.formed()?.short_history(now)
     }
 
     /// The members with a nearly full disk or with other data.

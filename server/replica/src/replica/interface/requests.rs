@@ -61,7 +61,10 @@ impl Replica {
                     .extend(self.warnings(now).into_iter().map(|warning| warning.text));
                 let settings = self.differing_settings(now).into_iter();
                 info.warnings.extend(settings.map(|setting| setting.warning));
+                info.warnings
+                    .extend(self.short_history(now).map(|short| short.warning));
                 info.sites = self.sites(now);
+                info.history_seconds = self.history_seconds(now);
                 Answer::NodeInfo(info)
             }
             Request::Roster(roster) if !roster.is_change() => Answer::Roster(Ok(self.member_list()).into()),

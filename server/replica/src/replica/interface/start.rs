@@ -18,6 +18,7 @@ use crate::replica::shared::warnings::Reported;
 use crate::replica::types::config::ReplicaSettings;
 use crate::replica::types::fence::Fence;
 use crate::replica::{DamageRecord, DataLoss, LogEvent, Origin, Output, Restored};
+use crate::store::history::HistoryStatistics;
 use raftkv_raft::simulation::{mark, mutant};
 
 /// Everything that a replica starts with.
@@ -54,6 +55,8 @@ pub struct Found {
     pub discarded_history: Option<(String, Revision)>,
     /// The sizes of the parts of the log.
     pub log_extents: Vec<Extent>,
+    /// The history that is in files.
+    pub history: Option<HistoryStatistics>,
 }
 
 impl Replica {
@@ -81,6 +84,9 @@ impl Replica {
                 let mut formed = Formed::new(settings.clone(), restored, rng.u64(..), now)?;
                 formed.core.promises.restart();
                 formed.log_found(std::mem::take(&mut found.log_extents));
+                if let Some(history) = &found.history {
+                    formed.history_found(history);
+                }
                 log_restart(&formed.core, &mut out);
                 Phase::Formed(Box::new(formed))
             }

@@ -20,6 +20,7 @@ mod planted;
 
 use std::sync::Arc;
 
+use raftkv_protocol::internal::{HistoryCut, HistoryLimit};
 use raftkv_protocol::{CheckedCommand, Command, Revision, decode_command};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
@@ -27,7 +28,9 @@ use raftkv_raft::{Entry, EntryId, EntryKind, Index, RoleName, Term, Time};
 use super::answer_limits::AnswerLimits;
 use super::history_age::HistoryAge;
 use super::history_count::HistoryCount;
-use super::history_limits::{oldest_within_bytes, oldest_within_limits};
+use super::history_cuts::HistoryCuts;
+use super::history_limits::{exceeded_limit, oldest_within_bytes, oldest_within_limits};
+use super::history_times::HistoryTimes;
 use super::last_trim::LastTrim;
 use super::log_tail::{LogTail, Need};
 use crate::log::{BLOCK_BYTES, Extent};
@@ -92,6 +95,8 @@ pub(crate) struct FlushCycle {
     rate: FlushRate,
     age: HistoryAge,
     count: HistoryCount,
+    pub(crate) times: HistoryTimes,
+    pub(crate) cuts: HistoryCuts,
     answers: AnswerLimits,
 }
 
@@ -118,6 +123,8 @@ impl FlushCycle {
             rate: FlushRate::default(),
             age: HistoryAge::new(core.config.retention.history.max_age_us, &core.store),
             count: HistoryCount(now),
+            times: HistoryTimes::default(),
+            cuts: HistoryCuts::default(),
             answers: AnswerLimits::default(),
         }
     }
@@ -126,6 +133,11 @@ impl FlushCycle {
     pub(crate) fn log_found(&mut self, core: &Core, extents: Vec<Extent>) {
         planted!("log_before_a_restart_not_counted" => return);
         self.tail = LogTail::new((self.log_base, self.in_base), extents, &core.config.retention);
+    }
+
+    /// Dates the history that is in the files of the store. No entry may be applied to that store yet.
+    pub(crate) fn history_found(&mut self, history: &HistoryStatistics) {
+        self.times = HistoryTimes::of_files(history);
     }
 
     /// Measured flush rate, while a flush is in progress.
@@ -180,8 +192,9 @@ impl FlushCycle {
         self.log_writes = self.log_writes.saturating_add(replayed_writes);
     }
 
-    /// Counts the events that go to history.
-    pub(crate) fn note_recorded(&mut self, events: &EventBlock) {
+    /// Counts and dates the events that go to history.
+    pub(crate) fn note_recorded(&mut self, core: &Core, events: &EventBlock) {
+        self.times.record(events.revisions().1, core.store.log_time_us());
         self.event_bytes += events.size_bytes();
     }
 
@@ -294,6 +307,7 @@ impl FlushCycle {
         // This node alone gives up history, because an entry that trims it would wait for this flush (R130).
         planted!("history_blocks_a_flush" => let widest_trim = widest_trim.and(None));
         if let Some(oldest_kept) = widest_trim {
+            self.times.forget_before(oldest_kept);
             out.push(Output::TrimHistory { oldest_kept });
         }
     }
@@ -411,6 +425,7 @@ impl FlushCycle {
     ) {
         self.cut_log(core, flushed, needs, out);
         self.history = Some(history.clone());
+        self.times.forget_before(history.oldest_kept);
         match core.space.voters.is_majority_low() {
             true => self.give_up_history(core, now, out),
             false => self.propose_trim(core, now, history),
@@ -438,7 +453,7 @@ impl FlushCycle {
         let unflushed_bytes = self.event_bytes + core.store.deleted_bytes();
         let (revisions, most_bytes) = ((kept, core.store.revision()), core.space.most_history_bytes());
         if let Some(oldest) = oldest_within_bytes((history, unflushed_bytes), revisions, most_bytes)
-            && self.propose_keeping_from(core, now, oldest)
+            && self.propose_keeping_from(core, now, oldest, Some(HistoryLimit::LowDisk))
         {
             mark("history given up for a low majority");
             out.push(Output::LogWarning(format!(
@@ -475,16 +490,26 @@ impl FlushCycle {
 
     /// Proposes that all members trim history beyond its limits. History that only this node has given up stays on the others.
     fn propose_trim(&mut self, core: &mut Core, now: Time, history: &HistoryStatistics) {
+        let Some(oldest) = oldest_within_limits(core, history) else {
+            return;
+        };
+        let limit = exceeded_limit(core, history, oldest);
         // The current state always remains: a higher revision would be proposed again after each flush, forever.
-        let oldest = oldest_within_limits(core, history).map(|oldest| oldest.min(core.store.revision()));
-        if let Some(oldest) = oldest.filter(|oldest| *oldest > core.store.oldest_kept()) {
-            self.propose_keeping_from(core, now, oldest);
+        let oldest = oldest.min(core.store.revision());
+        if oldest > core.store.oldest_kept() {
+            self.propose_keeping_from(core, now, oldest, limit);
         }
     }
 
     /// Proposes a trim once: further flushes may follow before it is decided, and superfluous entries would cause further
-    /// flushes. Returns whether it was proposed now.
-    fn propose_keeping_from(&mut self, core: &mut Core, now: Time, oldest: Revision) -> bool {
+    /// flushes. `limit` is its cause, unless that is the age. Returns whether it was proposed now.
+    fn propose_keeping_from(
+        &mut self,
+        core: &mut Core,
+        now: Time,
+        oldest: Revision,
+        limit: Option<HistoryLimit>,
+    ) -> bool {
         let asked = (core.raft.term(), oldest);
         if core.raft.role() != RoleName::Leader || self.trim_proposed >= Some(asked) {
             return false;
@@ -496,31 +521,45 @@ impl FlushCycle {
         if is_proposed {
             mark("trim proposed");
             self.trim_proposed = Some(asked);
+            if let Some((limit, log_time_us)) = limit.zip(self.times.log_time_us(oldest)) {
+                self.cuts.proposed(
+                    HistoryCut {
+                        oldest,
+                        log_time_us,
+                        limit,
+                    },
+                    now,
+                );
+            }
         }
         is_proposed
     }
 
     /// Proposes to trim the history that has become too old, and to drop what exceeds its budget, if this node leads.
     pub(crate) fn propose(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
-        if let Some(oldest) = self
-            .age
-            .take_too_old(core, now)
-            .max(self.count.take_excess(core, now))
-        {
-            self.propose_keeping_from(core, now, oldest);
+        let (by_age, by_count) = (
+            self.age.take_too_old(core, now),
+            self.count.take_excess(core, now),
+        );
+        if let Some(oldest) = by_age.max(by_count) {
+            let limit = (by_count > by_age).then_some(HistoryLimit::Revisions);
+            self.propose_keeping_from(core, now, oldest, limit);
         }
         planted!("one_disk_erases_all_history" => planted::trim_all_if_low(self, core, now));
         if core.space.voters.is_majority_low() {
             self.give_up_history(core, now, out);
         }
+        self.cuts.report(core, now, out);
         self.answers.propose(core, now);
     }
 
     /// Begins anew with another state. A repaired leader keeps its log, and so the trim that it has proposed.
-    pub(crate) fn state_replaced(&mut self, core: &mut Core, now: Time) {
+    pub(crate) fn state_replaced(&mut self, core: &mut Core, now: Time, history: &HistoryStatistics) {
         core.space.end_flush();
         *self = FlushCycle {
             trim_proposed: self.trim_proposed,
+            times: HistoryTimes::of_files(history),
+            cuts: std::mem::take(&mut self.cuts),
             ..FlushCycle::new(core, core.raft.base().index, now)
         };
     }
@@ -536,6 +575,7 @@ impl FlushCycle {
         let store = &core.store;
         self.age
             .applied(store.log_time_us(), store.revision(), store.oldest_kept());
+        self.times.forget_before(store.oldest_kept());
         self.trim_history(core, out);
     }
 

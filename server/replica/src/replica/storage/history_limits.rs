@@ -6,11 +6,12 @@
 //! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first
 //!   time ten minutes after its start, and nothing announces that.
 
+use raftkv_protocol::internal::HistoryLimit;
 use raftkv_protocol::{ClusterVersion, Revision};
 
 use crate::replica::HistoryDefaults;
 use crate::replica::shared::core::Core;
-use crate::store::history::{HistoryLimits, HistoryStatistics};
+use crate::store::history::{HistoryLimits, HistoryStatistics, MemtableHistoryStatistics};
 
 const RECENT_US: u64 = 15 * 60 * 1_000_000;
 const RECENT_FACTOR: u64 = 8;
@@ -38,6 +39,34 @@ pub(crate) fn oldest_within_limits(core: &Core, history: &HistoryStatistics) -> 
         max_bytes: most_bytes,
     };
     oldest_with(leeway, history, limits, now_us)
+}
+
+/// The limit that forces the trim to `oldest`, a result of [`oldest_within_limits`]; `None`: only the age does.
+pub(crate) fn exceeded_limit(
+    core: &Core,
+    history: &HistoryStatistics,
+    oldest: Revision,
+) -> Option<HistoryLimit> {
+    // What the history would hold if the trim spared one more memtable.
+    let reaches =
+        |it: &MemtableHistoryStatistics| it.revisions.is_some_and(|(_, last)| last.0 + 1 >= oldest.0);
+    let spared = history.memtables.iter().skip_while(|memtable| !reaches(memtable));
+    let bytes: u64 = spared.clone().map(|it| it.event_bytes + it.image_bytes).sum();
+    let events: u64 = spared.map(|it| it.events).sum();
+    let (limits, defaults) = (core.config.retention.history, core.config.history_defaults);
+    let candidates = [
+        (
+            HistoryLimit::Volume,
+            bytes > core.space.most_history_bytes(),
+            false,
+        ),
+        (HistoryLimit::Size, bytes > limits.max_bytes, defaults.bytes),
+        (HistoryLimit::Events, events > limits.max_events, defaults.events),
+    ];
+    // A default can be exceeded without any effect, so it comes last.
+    let exceeded = candidates.into_iter().filter(|(_, is_exceeded, _)| *is_exceeded);
+    let (limit, ..) = exceeded.min_by_key(|(.., is_default)| *is_default)?;
+    Some(limit)
 }
 
 /// The oldest revision that leaves at most `most_bytes` of the history since `kept`; `None` if there is no more. `unflushed_bytes`
@@ -135,7 +164,6 @@ fn oldest_within(
 mod tests {
     use super::*;
     use crate::store::MemtableNumber;
-    use crate::store::history::MemtableHistoryStatistics;
 
     const MINUTE: u64 = 60_000_000;
 

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use raftkv_protocol::{Header, Response, WatchRequest};
 
+use crate::store::history::HistoryStatistics;
 use crate::store::{FlushMetadata, MemoryView, StoreNumber, Tables};
 
 /// Identifies a request until it is answered; never reused while the process runs.
@@ -71,6 +72,8 @@ pub struct ReceivedState {
     pub flush_metadata: FlushMetadata,
     /// Tables that are held completely in memory.
     pub tables: Tables,
+    /// The history that has come with it.
+    pub history: HistoryStatistics,
 }
 
 /// Start of a watch. Every event after the header's revision is in an `Record` that follows this

@@ -15,7 +15,7 @@ use raftkv_client::{
     Client, ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
 };
 use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Address, NodeName, RejectionCode};
+use raftkv_protocol::{Address, NodeName, RejectionCode, format_duration};
 use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;
@@ -31,8 +31,9 @@ const NARROW_COLUMNS: usize = 80;
 
 /// Print the status of all nodes
 ///
-/// Asks every endpoint, and every member that they report, for its own status. It also shows the lag of each learner, and
-/// the preferred leaders. With the token or certificate of an administrator, it adds the rate limits.
+/// Asks every endpoint, and every member that they report, for its own status. It also shows how far back the history
+/// reaches, the lag of each learner, and the preferred leaders. With the token or certificate of an administrator, it adds
+/// the rate limits.
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     /// Wait up to this time until the cluster is ready, such as 30s; else exit with 3. It needs a leader, and all
@@ -160,7 +161,7 @@ impl Survey {
         Ok(self)
     }
 
-    /// Prints warnings, repairs, limits and the cluster version to standard error, so that the output has one line per node.
+    /// Prints warnings, repairs and facts about the cluster to standard error, so that the output has one line per node.
     fn print_remarks(&self, format: Format) {
         if format == Format::Json {
             return;
@@ -184,10 +185,27 @@ impl Survey {
                 .for_each(|remark| eprintln!("{remark}"));
         }
         self.limits.remarks().for_each(|remark| eprintln!("{remark}"));
+        // An undo can go to any node, so the shortest history counts.
+        let ages = infos.values().flatten().filter_map(|info| info.history_seconds);
+        if let Some(age) = ages.min().map(Duration::from_secs) {
+            eprintln!("history reaches back {}", format_duration(age));
+        }
         let infos: Vec<_> = self.members.keys().map(|name| *infos.get(name)?).collect();
         if let Some(summary) = cluster_version::summary(&infos) {
             eprintln!("{summary}");
         }
+    }
+
+    /// The output without the age of the history, which grows even if nothing happens.
+    fn without_ages(&self, format: Format) -> Vec<u8> {
+        if format != Format::Json {
+            return self.formatted(format);
+        }
+        let mut all = json(&self.nodes, self.cluster);
+        for member in all["members"].as_array_mut().into_iter().flatten() {
+            member["history_seconds"] = Value::Null;
+        }
+        output::document(&all)
     }
 
     fn formatted(&self, format: Format) -> Vec<u8> {
@@ -636,6 +654,30 @@ mod tests {
         assert_eq!(
             [1, 2, 3].map(|answers| lacks_majority(&nodes[..answers])),
             [true, false, false]
+        );
+    }
+
+    #[test]
+    fn a_history_that_only_gets_older_is_no_change_to_watch() {
+        let survey = |history_seconds| {
+            let mut info = NodeInfo::new(None, raftkv_protocol::ClusterVersion::V1);
+            info.history_seconds = Some(history_seconds);
+            let info = Some(info);
+            Survey {
+                nodes: vec![Found {
+                    info,
+                    ..without_leader("a")
+                }],
+                members: BTreeMap::new(),
+                cluster: None,
+                limits: InForce::default(),
+            }
+        };
+        let (earlier, later) = (survey(1), survey(2));
+        assert_ne!(earlier.formatted(Format::Json), later.formatted(Format::Json));
+        assert_eq!(
+            earlier.without_ages(Format::Json),
+            later.without_ages(Format::Json)
         );
     }
 

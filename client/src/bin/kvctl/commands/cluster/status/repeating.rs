@@ -106,7 +106,7 @@ async fn print_changes(options: &Options) -> Result<Outcome, Trouble> {
     let (mut printed, mut last) = (Printed::default(), Vec::new());
     let mut survey = Survey::take(options, options.timeout).await?;
     loop {
-        let current = survey.formatted(options.output);
+        let current = survey.without_ages(options.output);
         if current != last {
             survey = survey.with_limits(options).await?;
             match options.output {
