@@ -20,6 +20,7 @@ mod founding;
 mod gate;
 mod giving_up;
 mod histories;
+mod history_reach;
 mod homes;
 mod joining;
 mod local_watches;

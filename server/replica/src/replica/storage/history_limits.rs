@@ -6,11 +6,12 @@
 //! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first
 //!   time ten minutes after its start, and nothing announces that.
 
+use raftkv_protocol::internal::HistoryLimit;
 use raftkv_protocol::{ClusterVersion, Revision};
 
 use crate::replica::HistoryDefaults;
 use crate::replica::shared::core::Core;
-use crate::store::history::{HistoryLimits, HistoryStatistics};
+use crate::store::history::{HistoryLimits, HistoryStatistics, MemtableHistoryStatistics};
 
 const RECENT_US: u64 = 15 * 60 * 1_000_000;
 const RECENT_FACTOR: u64 = 8;
@@ -38,6 +39,34 @@ pub(crate) fn oldest_within_limits(core: &Core, history: &HistoryStatistics) -> 
         max_bytes: most_bytes,
     };
     oldest_with(leeway, history, limits, now_us)
+}
+
+/// The limit that forces the trim to `oldest`, a result of [`oldest_within_limits`]; `None`: only the age does.
+pub(crate) fn exceeded_limit(
+    core: &Core,
+    history: &HistoryStatistics,
+    oldest: Revision,
+) -> Option<HistoryLimit> {
+    // What the history would hold if the trim spared one more memtable.
+    let reaches =
+        |it: &MemtableHistoryStatistics| it.revisions.is_some_and(|(_, last)| last.0 + 1 >= oldest.0);
+    let spared = history.memtables.iter().skip_while(|memtable| !reaches(memtable));
+    let bytes: u64 = spared.clone().map(|it| it.event_bytes + it.image_bytes).sum();
+    let events: u64 = spared.map(|it| it.events).sum();
+    let (limits, defaults) = (core.config.retention.history, core.config.history_defaults);
+    let candidates = [
+        (
+            HistoryLimit::Volume,
+            bytes > core.space.most_history_bytes(),
+            false,
+        ),
+        (HistoryLimit::Size, bytes > limits.max_bytes, defaults.bytes),
+        (HistoryLimit::Events, events > limits.max_events, defaults.events),
+    ];
+    // A default can be exceeded without any effect, so it comes last.
+    let exceeded = candidates.into_iter().filter(|(_, is_exceeded, _)| *is_exceeded);
+    let (limit, ..) = exceeded.min_by_key(|(.., is_default)| *is_default)?;
+    Some(limit)
 }
 
 /// The oldest revision that leaves at most `most_bytes` of the history since `kept`; `None` if there is no more. `unflushed_bytes`
@@ -100,6 +129,9 @@ fn oldest_with(
 
 /// Returns the oldest revision that remains when history files are deleted, oldest first, until the limits
 /// hold; `None` if the limits hold already.
+///
+/// The last revision of a memtable that is merely too old remains. The change that has replaced it may be recent, and an
+/// undo of that change needs the state before it.
 fn oldest_within(
     history: &HistoryStatistics,
     limits: HistoryLimits,
@@ -113,7 +145,8 @@ fn oldest_within(
     let mut oldest = None;
     for memtable in flushed.take_while(|memtable| memtable.number < newest) {
         let is_young = now_us.saturating_sub(memtable.log_times_us.1) <= limits.max_age_us;
-        if is_young && events <= limits.max_events && bytes <= limits.max_bytes && files <= max_files {
+        let fits = events <= limits.max_events && bytes <= limits.max_bytes && files <= max_files;
+        if is_young && fits {
             break;
         }
         events -= memtable.events;
@@ -121,7 +154,7 @@ fn oldest_within(
         files -= 2;
         oldest = memtable
             .revisions
-            .map(|(_, last)| Revision(last.0 + 1))
+            .map(|(_, last)| if fits { last } else { Revision(last.0 + 1) })
             .or(oldest);
     }
     oldest
@@ -131,7 +164,6 @@ fn oldest_within(
 mod tests {
     use super::*;
     use crate::store::MemtableNumber;
-    use crate::store::history::MemtableHistoryStatistics;
 
     const MINUTE: u64 = 60_000_000;
 
@@ -200,7 +232,7 @@ mod tests {
 
     #[test]
     fn limits_of_the_operator_always_hold() {
-        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.age = false), 60);
+        assert_eq!(minutes_kept(5, |leeway| leeway.defaults.age = false), 61);
         assert_eq!(minutes_kept(5, |leeway| leeway.defaults.events = false), 80);
         assert_eq!(minutes_kept(5, |leeway| leeway.defaults.bytes = false), 5);
     }
@@ -208,6 +240,6 @@ mod tests {
     #[test]
     fn without_compactions_only_recent_history_exceeds_the_defaults() {
         let kept = |max_bytes| minutes_kept(max_bytes, |leeway| leeway.is_compaction_expected = false);
-        assert_eq!([1, 5, 30, 90].map(kept), [8, 15, 30, 60]);
+        assert_eq!([1, 5, 30, 90].map(kept), [8, 16, 30, 61]);
     }
 }
