@@ -16,7 +16,11 @@ the_wrapper_and_the_recipes_work() {
     local -x ETCD=$endpoints
     server_flags=(--login-lifetime-seconds 2)
     start_cluster raftkv
-    ENDPOINTS=$endpoints "$work/tests" -test.v -test.timeout 10m -test.skip Counter | grep -v '^==='
+    local follower=node1
+    eventually leader
+    [ "$(<"$work/attempt")" != node1 ] || follower=node2
+    ENDPOINTS=$endpoints FOLLOWER_PID=${pid[$follower]} \
+        "$work/tests" -test.v -test.timeout 10m -test.parallel 8 -test.skip Counter | grep -v '^==='
 }
 
 kvctl() { "$RAFTKV_BIN_DIR/kvctl" --endpoints "http://${endpoints//,/,http://}" "$@"; }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -52,8 +53,11 @@ func connect(t *testing.T, config clientv3.Config, below grpc.UnaryClientInterce
 // failing replaces the successful answers of the writes by these errors, one after another for each method.
 func failing(failures ...error) grpc.UnaryClientInterceptor {
 	counts := map[string]int{}
+	var mutex sync.Mutex
 	return func(ctx context.Context, method string, q, r any, c *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...option) error {
 		err := invoke(ctx, method, q, r, c, o...)
+		mutex.Lock()
+		defer mutex.Unlock()
 		isWrite := strings.HasPrefix(method, "/etcdserverpb.") && !strings.Contains(method, "/Range") && !strings.HasSuffix(method, "Leases")
 		if err != nil || !isWrite || counts[method] == len(failures) {
 			return err
@@ -85,6 +89,135 @@ func TestNoWriteIsRepeatedAtEtcd(t *testing.T) {
 	_, err := client.Put(ctx, "a", "")
 	equal(t, err, lost)
 	equal(t, must(client.Get(ctx, "a")).Kvs[0].Version, 1)
+}
+
+// scripted returns a client that hands each attempt of one method to a script, with its number, counted from 1.
+func scripted(t *testing.T, name string, script func(context.Context, int32, func() error) error) (context.Context, *clientv3.Client) {
+	t.Parallel()
+	var count atomic.Int32
+	below := func(ctx context.Context, method string, q, r any, c *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...option) error {
+		send := func() error { return invoke(ctx, method, q, r, c, o...) }
+		if !strings.HasSuffix(method, "/"+name) {
+			return send()
+		}
+		return script(ctx, count.Add(1), send)
+	}
+	ctx, client, _ := connect(t, clientv3.Config{Endpoints: endpoints}, below)
+	ctx, cancel := context.WithTimeout(ctx, 40*time.Second)
+	t.Cleanup(cancel)
+	return ctx, client
+}
+
+// await waits for the event, or for the end of the attempt. Without an event, it is a node that never answers.
+func await(ctx context.Context, event chan struct{}) error {
+	select {
+	case <-event:
+		return nil
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	}
+}
+
+func TestASlowReadIsNotCutShort(t *testing.T) {
+	second := make(chan struct{})
+	ctx, client := scripted(t, "Range", func(ctx context.Context, number int32, send func() error) error {
+		switch number {
+		case 1:
+			await(ctx, second)
+			return send()
+		case 2:
+			close(second)
+		}
+		return await(ctx, nil)
+	})
+	_, err := client.Get(ctx, "slow")
+	equal(t, err, nil)
+}
+
+func TestAReadHasOnlyTheDeadlineOfItsCaller(t *testing.T) {
+	var hasDeadline atomic.Bool
+	_, client := scripted(t, "Range", func(ctx context.Context, number int32, send func() error) error {
+		if _, isSet := ctx.Deadline(); number == 1 {
+			hasDeadline.Store(isSet)
+		}
+		return send()
+	})
+	must(client.Get(context.Background(), "endless"))
+	equal(t, hasDeadline.Load(), false)
+}
+
+func TestAttemptsAtASilentNodeDoNotGrowLonger(t *testing.T) {
+	var isLonger atomic.Bool
+	ctx, client := scripted(t, "Put", func(ctx context.Context, number int32, send func() error) error {
+		if deadline, _ := ctx.Deadline(); number > 1 && time.Until(deadline) > 3*time.Second {
+			isLonger.Store(true)
+		}
+		if err := send(); number > 2 {
+			return err
+		}
+		return await(ctx, nil)
+	})
+	must(client.Put(ctx, "silent", ""))
+	equal(t, must(client.Get(ctx, "silent")).Kvs[0].Version, 1)
+	equal(t, isLonger.Load(), false)
+}
+
+// The cluster stores no large response, so only the attempt that was applied gets it. The other one fails sooner.
+func TestALargeResponseArrivesWhicheverAttemptWasApplied(t *testing.T) {
+	for _, winner := range []int32{1, 2} {
+		key, large := fmt.Sprint("large/", winner), strings.Repeat("x", 100_000)
+		t.Run(key, func(t *testing.T) {
+			applied, refused := make(chan struct{}), make(chan struct{})
+			refuse := sync.OnceFunc(func() { close(refused) })
+			ctx, client := scripted(t, "DeleteRange", func(ctx context.Context, number int32, send func() error) error {
+				if number == winner {
+					err := send()
+					close(applied)
+					return errors.Join(err, await(ctx, refused))
+				} else if err := await(ctx, applied); err != nil {
+					return err
+				}
+				defer refuse()
+				return send()
+			})
+			must(client.Put(ctx, key, large))
+			deleted, err := client.Delete(ctx, key, clientv3.WithPrevKV())
+			equal(t, err, nil)
+			equal(t, len(deleted.PrevKvs[0].Value), len(large))
+		})
+	}
+}
+
+func TestAPausedFollowerStopsGettingCalls(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	client := must(Connect(ctx, endpoints...))
+	defer client.Close()
+	for connected := map[uint64]bool{}; len(connected) < len(endpoints); {
+		connected[must(client.Get(ctx, "paused")).Header.MemberId] = true
+	}
+	follower := must(strconv.Atoi(os.Getenv("FOLLOWER_PID")))
+	equal(t, syscall.Kill(follower, syscall.SIGSTOP), nil)
+	defer syscall.Kill(follower, syscall.SIGCONT)
+	const writers, puts = 16, 20
+	failures := make(chan error, writers*puts)
+	for range writers {
+		go func() {
+			for range puts {
+				_, err := client.Put(ctx, "paused", "")
+				failures <- err
+			}
+		}()
+	}
+	for range writers * puts {
+		equal(t, <-failures, nil)
+	}
+	equal(t, must(client.Get(ctx, "paused")).Kvs[0].Version, writers*puts)
+	// These calls have no backup attempts.
+	for range endpoints {
+		_, err := client.MemberList(ctx)
+		equal(t, err, nil)
+	}
 }
 
 func TestAWriteIsFencedOffAfterTheLossOfItsLock(t *testing.T) {

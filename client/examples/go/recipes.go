@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -16,7 +17,12 @@ import (
 
 // Connect returns a client with safe retries. At etcd it returns the usual client.
 func Connect(ctx context.Context, endpoints ...string) (*clientv3.Client, error) {
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: endpoints,
+		// Without pings, a paused node would keep getting its share of the calls.
+		DialKeepAliveTime:    10 * time.Second,
+		DialKeepAliveTimeout: 5 * time.Second,
+	})
 	if err != nil {
 		return nil, err
 	}
