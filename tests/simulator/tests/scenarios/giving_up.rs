@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_core::internal::Input;
 use raftkv_protocol::ErrorCode;
 
-use super::steps::{Cluster, Moves, code, config, has, put, write};
+use super::steps::{Cluster, Moves, code, config, from, has, put, write};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -33,18 +33,17 @@ fn r161_no_write_outlasts_a_leader_that_is_cut_off() {
     let mut cluster = Cluster::ready(5);
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     cluster.isolate(leader);
-    let large = "v".repeat(200_000);
-    let writes = (0..40).map(|_| cluster.ask_patiently(leader, put("lost", &large), 60 * SECOND));
-    let last = writes.last().unwrap();
-    let small = cluster.ask_patiently(leader, put("lost", "v"), 60 * SECOND);
+    let large = put("lost", &"v".repeat(50_000));
+    let ask = |sender| cluster.ask_patiently(leader, from(sender, large.clone()), 60 * SECOND);
+    let writes = Vec::from_iter((1..=400).map(ask));
     assert!(cluster.node(leader).backlog(cluster.now).queued_writes > 0);
     cluster.run_for(6 * SECOND);
     write(&mut cluster, follower, "other");
     cluster.rejoin(leader);
     assert!(
-        [last, small]
-            .iter()
-            .all(|token| code(&cluster.wait(*token)).is_some())
+        writes
+            .into_iter()
+            .all(|token| code(&cluster.wait(token)).is_some())
     );
     assert!(!has(&mut cluster, follower, "lost"));
 }
