@@ -397,6 +397,7 @@ impl Formed {
     fn freeze_if_due(&mut self, now: Time, out: &mut Outbox) {
         let wanted = self.backups.wanted_flush().max(self.discarding.wanted_flush());
         let wanted = wanted.max(self.idle.wanted_flush());
+        let wanted = wanted.max(self.repair.wanted_flush());
         self.flushes.freeze_if_due(&mut self.core, now, wanted, out);
     }
 

@@ -221,6 +221,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late join request shows a member without its log (R102)",
     ),
     (
+        "lagging_member_sends_only_old_rows",
+        "a damaged leader waits for a row that a lagging member has only in its memory (R170)",
+    ),
+    (
         "later_message_hides_damaged_files",
         "an empty node founds a cluster, because the last message of a damaged node does not show its files (R102)",
     ),

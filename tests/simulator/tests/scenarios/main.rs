@@ -28,6 +28,7 @@ mod memory;
 mod mistakes;
 mod mode;
 mod only_voter;
+mod partial_repair;
 mod past_by_age;
 mod ranges;
 mod reachability;

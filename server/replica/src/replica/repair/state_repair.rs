@@ -261,6 +261,11 @@ impl StateRepair {
         self.mending.asked(core, request);
     }
 
+    /// The entry through which the repair of another member needs a flush.
+    pub(crate) fn wanted_flush(&self) -> Option<Index> {
+        self.mending.wanted_flush
+    }
+
     pub(crate) fn pieces_answered(&mut self, core: &Core, now: Time, answer: Pieces<Option<FoundRows>>) {
         self.mending.answered(core, now, answer);
     }

@@ -75,6 +75,12 @@ impl Damage {
         self.store = None;
     }
 
+    /// Makes all large values of a store unreadable.
+    pub(super) fn lose_values(&mut self, store: StoreNumber, base: &TwinBase) {
+        self.store = Some((store, false));
+        self.values = Some(Arc::new(Mutex::new(keys_in(base, VALUES))));
+    }
+
     /// A store as the jobs of a mend see it.
     pub(super) fn as_mended(&self, store: StoreNumber, base: &TwinBase) -> TwinBase {
         match (self.store, &self.values) {

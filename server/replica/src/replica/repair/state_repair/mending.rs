@@ -1,14 +1,15 @@
 //! Asks the other members for the pieces that a damaged state lacks, and answers their requests (R123).
 //!
 //! The exchange needs no leader, and damaged and lagging members take part. The members are asked in turn, each for all
-//! that is still lacking. A worker decides which rows fit (`store/salvage/lacks.rs`).
+//! that is still lacking. A worker decides which rows fit (`store/salvage/lacks.rs`). It reads only flushed rows, so a
+//! lagging member flushes when it is asked (R170).
 
 use std::collections::BTreeSet;
 
 use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::{FoundRows, NodeMessage, Pieces, WantedRows};
 use raftkv_raft::simulation::{mark, mutant};
-use raftkv_raft::{self as raft, Time};
+use raftkv_raft::{self as raft, Index, Time};
 
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::Outbox;
@@ -50,6 +51,8 @@ pub(super) struct Mending {
     logged: String,
     /// The members for which the worker reads rows.
     reading: BTreeSet<NodeId>,
+    /// The entry through which this node flushes, so that it can send the rows in its memory.
+    pub(super) wanted_flush: Option<Index>,
 }
 
 impl Mending {
@@ -164,6 +167,12 @@ impl Mending {
             request.cluster == members.cluster && members.member(raft::NodeId(request.from.0)).is_some();
         let may_answer = core.quarantine.is_none() || mutant("diverged_node_sends_pieces");
         if is_member && may_answer && self.reading.insert(request.from) {
+            // Suppose the damaged node A leads, and B needs a snapshot. B then gets no entry that would cause a flush, and
+            // no write is committed before A has B's rows. The next round of A finds them flushed.
+            let lags = core.applied().get() <= request.rows.flush.index;
+            if lags && !mutant("lagging_member_sends_only_old_rows") {
+                self.wanted_flush = Some(core.applied());
+            }
             let is_damaged = core.is_damaged;
             self.jobs.push(MendJob::Read { request, is_damaged });
         }

@@ -209,6 +209,15 @@ impl Cluster {
         base.ingest(&mut std::iter::once(Ok(Row { key, value }))).unwrap();
     }
 
+    /// Makes the large values in a node's LSM store unreadable, and lets the node find that.
+    pub fn damage_values(&mut self, machine: usize) {
+        let store = self.process(machine).store;
+        let damaged = &mut self.world.machines[machine];
+        damaged.damage.lose_values(store, &damaged.base);
+        let report = damaged.damage.report();
+        self.tell(machine, report);
+    }
+
     /// Flips a bit in the first segment of a node's log, and returns the damage that its check finds.
     pub fn damage_first_segment(&mut self, machine: usize) -> LogDamage {
         let (disk, reader) = (
