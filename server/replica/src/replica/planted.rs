@@ -221,6 +221,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late join request shows a member without its log (R102)",
     ),
     (
+        "former_identity_hides_a_member",
+        "an empty node founds a cluster, because a late message of a former identity displaces the call of a member (R169)",
+    ),
+    (
         "lagging_member_sends_only_old_rows",
         "a damaged leader waits for a row that a lagging member has only in its memory (R170)",
     ),

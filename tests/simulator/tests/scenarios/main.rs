@@ -21,6 +21,7 @@ mod gate;
 mod histories;
 mod homes;
 mod joining;
+mod late_messages;
 mod local_watches;
 mod login_key;
 mod members;

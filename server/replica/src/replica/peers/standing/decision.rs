@@ -18,6 +18,7 @@
 //! | a member of a cluster that a listed peer belongs to, or that lists this node | likewise |
 //! | a member that calls | answers that its cluster does not list this node, or falls silent |
 //! | a node that waits beside the files of a cluster | has not said so for 5 s |
+//! | a node with a log, if another identity speaks from its address too | has been silent, or the only speaker, for 5 s |
 //!
 //! **A cluster that has begun does not wait,** unless it has a single voter. That node waits in its first hour while another
 //! cluster lists it ([`other_cluster_listing`]), and after a start for the peers that it has never had (`shared/members.rs`).
@@ -380,7 +381,11 @@ impl Own<'_> {
         let silent = || statements.awaited().find(|at| statements.at(now, at).is_none());
         let damaged = statements.beside_files(now).next();
         planted!("founded_beside_damaged_files" => let damaged = None);
-        let objector = damaged.or(spoken).or_else(silent);
+        // Suppose member B calls, and then a late message arrives from the empty node that ran at B's address before. If that
+        // message counted as B's answer, this node would found a second cluster beside a member that it can hear.
+        let disputed = statements.disputed(now).find(|at| !is_listed(self.node, at));
+        planted!("former_identity_hides_a_member" => let disputed = None);
+        let objector = damaged.or(spoken).or(disputed).or_else(silent);
         let objector = objector.cloned().map(Obstacle::Objector);
         objector.or((now < self.listening_until).then_some(Obstacle::Listening))
     }

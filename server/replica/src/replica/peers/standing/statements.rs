@@ -39,6 +39,8 @@ struct Sender {
     answered_at: Option<Time>,
     /// The last statement of a node that waits there beside damaged files.
     showed_files_at: Option<Time>,
+    /// The last statement with a log that has met one of another identity there. Either of the two can be the late one.
+    disputed_log_at: Option<Time>,
 }
 
 /// The last statement from an address.
@@ -263,6 +265,13 @@ impl Statements {
         rows.map(|(address, _)| address)
     }
 
+    /// The addresses at which a node with a log may run, although another identity has spoken from there too (R169).
+    pub(super) fn disputed(&self, now: Time) -> impl Iterator<Item = &Address> {
+        let is_recent = move |row: &Sender| row.disputed_log_at.is_some_and(|at| now.since(at) < ALIVE);
+        let rows = self.rows.iter().filter(move |(_, row)| is_recent(row));
+        rows.map(|(address, _)| address)
+    }
+
     /// The running nodes without a log.
     pub(super) fn newcomers(&self, now: Time) -> impl Iterator<Item = &Introduced> {
         let without_log = self.fresh(now).filter(|(_, said)| said.cluster.is_none());
@@ -320,6 +329,14 @@ impl Sender {
         planted!("later_message_hides_damaged_files" => self.showed_files_at = None);
         if said.cluster.is_none() && said.account.is_some() {
             self.showed_files_at = Some(now);
+        }
+        if let Some(before) = self
+            .said
+            .as_ref()
+            .filter(|before| before.identity != said.identity)
+        {
+            let with_log = [before, &said].into_iter().filter(|one| one.cluster.is_some());
+            self.disputed_log_at = self.disputed_log_at.max(with_log.map(|one| one.at).max());
         }
         let has_left = |(identity, at)| identity == said.identity && now.since(at) < PATIENCE;
         self.is_doubtful = self.former.is_some_and(has_left);
