@@ -225,6 +225,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late message of a former identity displaces the call of a member (R169)",
     ),
     (
+        "fenced_copy_ignores_later_members",
+        "the warning of lost writes ends when a fenced copy restarts, which does not list the present members (R109)",
+    ),
+    (
         "lagging_member_sends_only_old_rows",
         "a damaged leader waits for a row that a lagging member has only in its memory (R170)",
     ),

@@ -24,6 +24,7 @@ mod joining;
 mod late_messages;
 mod local_watches;
 mod login_key;
+mod lost_writes;
 mod members;
 mod memory;
 mod mistakes;

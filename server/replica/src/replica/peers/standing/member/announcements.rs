@@ -137,6 +137,10 @@ impl Peers {
             self.answer_superseded_caller(core, now, presence, out);
             return self.exchange_lists(core, now, address, out);
         } else if core.presences.fence().is_some() {
+            // An older copy does not list the later members. They warn of its fence only if it announces itself to them.
+            if core.is_new(identity) && !mutant("fenced_copy_ignores_later_members") {
+                core.presences.learn(identity, address);
+            }
             return;
         }
         let said = self.statements.at(now, address).expect("it has been heard");
