@@ -225,8 +225,16 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late message of a former identity displaces the call of a member (R169)",
     ),
     (
+        "partial_repair_left_out",
+        "a damaged node waits for a whole state, although it can get the rows that it lacks (R123)",
+    ),
+    (
         "fenced_copy_ignores_later_members",
         "the warning of lost writes ends when a fenced copy restarts, which does not list the present members (R109)",
+    ),
+    (
+        "lost_writes_not_reported",
+        "no node warns of the committed entries that the leader lacks (R109)",
     ),
     (
         "lagging_member_sends_only_old_rows",

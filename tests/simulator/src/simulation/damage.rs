@@ -32,10 +32,7 @@ pub(super) fn draw_damage(plan: &Plan, profile: &Profile) -> Vec<Step> {
         let (node, prevents_start) = (rng.usize(..plan.nodes), rng.bool());
         let action = Action::DamageState { node, prevents_start };
         steps.push(Step { at_us, action });
-        steps.extend(draw_lag(rng, plan.nodes, node).map(|action| Step {
-            at_us: at_us.saturating_sub(BEFORE_US),
-            action,
-        }));
+        steps.extend(draw_lag(rng, plan.nodes, node, at_us));
         if rng.bool() {
             let (remains, down_us) = (Remains::Synced, log_uniform(rng, 1_000, 500_000));
             steps.push(Step {
@@ -82,20 +79,32 @@ fn draw_outages(plan: &Plan, rng: &mut Rng) -> Vec<Step> {
     steps
 }
 
-/// Lets the log of the damaged node lag behind the fetched state, or another member behind the damaged node.
-fn draw_lag(rng: &mut Rng, nodes: usize, node: usize) -> Option<Action> {
+/// Lets the log of the damaged node lag behind the fetched state, or another member behind the damaged node. That member is cut
+/// off, or is down as in a rolling restart.
+fn draw_lag(rng: &mut Rng, nodes: usize, node: usize, damaged_at_us: u64) -> Option<Step> {
     let others = NodeSet(((1_u16 << nodes) - 1) as u8 & !NodeSet::one(node).0);
-    match rng.u32(..3) {
-        0 => Some(Action::DiskSlow {
+    let mut before_us = BEFORE_US;
+    let action = match rng.u32(..4) {
+        0 => Action::DiskSlow {
             node,
             by_us: log_uniform(rng, 100_000, 500_000),
             for_us: LASTS_US,
-        }),
-        1 => Some(Action::Cut {
+        },
+        1 => Action::Cut {
             from: others,
             to: NodeSet(NodeSet::one(rng.usize(..nodes)).0 & others.0),
             for_us: LASTS_US,
-        }),
-        _ => None,
-    }
+        },
+        2 if nodes > 1 => {
+            before_us = log_uniform(rng, BEFORE_US, LASTS_US);
+            Action::Crash {
+                node: (node + rng.usize(1..nodes)) % nodes,
+                remains: Remains::PageCache,
+                down_us: before_us + rng.u64(..BEFORE_US),
+            }
+        }
+        _ => return None,
+    };
+    let at_us = damaged_at_us.saturating_sub(before_us);
+    Some(Step { at_us, action })
 }

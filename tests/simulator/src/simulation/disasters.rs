@@ -61,8 +61,10 @@ pub enum Disaster {
     Copy { node: usize },
     /// Takes a backup.
     Backup,
-    /// Restarts the node from its copy.
+    /// Restarts the node from its copy, as soon as that can cost no write.
     RollBack { node: usize },
+    /// Restarts these nodes from their copies at once, whatever the others have.
+    RollBackAnyway { nodes: NodeSet },
     /// Restarts the node from a directory that `rsync` has copied in two passes. Some files of its log are those of its copy.
     CopyInTwoPasses { node: usize },
     /// Moves the node to another address. Its copy is the directory that stays on the former machine.
@@ -125,14 +127,15 @@ pub(super) fn draw_disasters(plan: &Plan, profile: &Profile) -> Vec<Step> {
         let node = drawing.rng.usize(..plan.nodes);
         // The first two kinds can take a cluster back to the time before it has grown.
         let grows = number == 0 && plan.bootstrapping_nodes() == 1 && plan.nodes > 2;
-        match drawing.rng.u8(..if grows { 4 } else { 14 }) {
+        match drawing.rng.u8(..if grows { 4 } else { 16 }) {
             0 | 1 => drawing.older_copy(node),
             2 | 3 => drawing.lost_disks(node),
             4 | 5 => drawing.second_process(node),
             6..=8 => drawing.replacement(node),
             9 | 10 => drawing.test_restore(node),
             11 | 12 => drawing.two_passes(node),
-            _ => drawing.other_cluster(node),
+            13 => drawing.other_cluster(node),
+            _ => drawing.older_copies(node),
         }
     }
     drawing.steps
@@ -230,6 +233,39 @@ impl Drawing<'_> {
         self.wait();
         self.maybe_cut_off(NodeSet::one(node));
         self.maybe_restart(node);
+    }
+
+    /// Rolls back any nodes. Writes are lost if the other members of their quorum lag, and the `witness` has them but is away.
+    fn older_copies(&mut self, witness: usize) {
+        let (mut copied, mut lagging) = (Vec::new(), Vec::new());
+        for node in (1..self.plan.nodes).map(|after| (witness + after) % self.plan.nodes) {
+            match copied.is_empty() || self.rng.bool() {
+                true => copied.push(node),
+                false => lagging.push(node),
+            }
+        }
+        for &node in &copied {
+            self.then(Disaster::Copy { node });
+            if self.rng.u8(..4) == 0 {
+                self.wait();
+            }
+        }
+        let for_us = self.rng.u64(1..=self.plan.length_us / 3);
+        let (half, bridge) = (NodeSet::of(&lagging), NodeSet(0));
+        self.push(Action::Split { half, bridge, for_us });
+        self.at_us += for_us;
+        let away_us = self.duration_us();
+        match self.rng.u8(..4) {
+            0 => {}
+            1 => self.cut_off(NodeSet::one(witness)),
+            _ => self.crash(witness, away_us),
+        }
+        let nodes = NodeSet::of(&copied);
+        self.then(Disaster::RollBackAnyway { nodes });
+        // Only a later leader can have a log that begins after the lost writes.
+        if let Some(node) = self.rng.choice(copied) {
+            self.maybe_restart(node);
+        }
     }
 
     fn two_passes(&mut self, node: usize) {

@@ -11,6 +11,7 @@ use raftkv_core::replica::Restored;
 use raftkv_protocol::{NodeName, RaftMessage, Urls};
 use raftkv_raft::{Entry, NodeId};
 
+use super::branches::Branches;
 use super::view::{Mirrored, NodeView};
 use super::{Observer, Recovery, Violation};
 use crate::simulation::queue::Micros;
@@ -123,6 +124,21 @@ impl Observers {
         self.number_at(slot) == self.chosen
     }
 
+    /// Likewise, but any history with the id of that cluster counts.
+    pub(crate) fn has_chosen_id(&self, slot: usize) -> bool {
+        self.of(slot).cluster == self.cluster
+    }
+
+    /// Replaces all observers by one that knows only the branches of the chosen cluster's history.
+    pub(crate) fn follow_only_branches(&mut self) {
+        let mut next = self.empty_like();
+        let of_cluster = self.all.iter().filter(|one| one.cluster == self.cluster);
+        next.branches = self.cluster.map(|cluster| Branches::of(cluster, of_cluster));
+        (next.elections, next.longest_gap_us) = (self.elections, self.longest_gap_us);
+        next.violations = self.violations().to_vec();
+        *self = Observers::new(next);
+    }
+
     pub(crate) fn are_of_one_cluster(&self, slot: usize, other: usize) -> bool {
         self.number_at(slot) == self.number_at(other)
     }
@@ -183,7 +199,7 @@ impl Observers {
     pub(crate) fn identity_drawn(&mut self, slot: usize, identity: u64) {
         let is_it = |view: &NodeView| (view.slot, view.identity) == (slot, identity);
         let observer = self.of(slot);
-        if observer.views.get(observer.current[slot]).is_some_and(is_it) {
+        if observer.branches.is_some() || observer.views.get(observer.current[slot]).is_some_and(is_it) {
             return;
         }
         let with_log = (0..self.all.len()).rev().find_map(|number| {
@@ -234,6 +250,9 @@ impl Observers {
         if let Some(number) = self.number_of(cluster).filter(|_| !self.of(slot).is_formed(slot)) {
             self.enter(slot, number);
         }
+        if let Some(branches) = &mut self.branches {
+            branches.started(slot);
+        }
         self.at(slot).started(slot, restored, is_stand_in);
     }
 
@@ -276,6 +295,11 @@ impl Observers {
         }
     }
 
+    /// Returns whether a copy was taken in the chosen cluster.
+    pub(crate) fn is_of_chosen(&self, copy: &CopiedView) -> bool {
+        copy.observer == self.chosen
+    }
+
     /// Returns whether a copy is of a present member, and can win no vote and commit nothing with the help of others. For
     /// that, each other node that it knows of must have stored that the last change of the members is committed. If the
     /// original `is_given_up`, they must also have all that it has promised.
@@ -311,7 +335,7 @@ impl Observers {
                     .iter()
                     .any(|(_, known)| known.is_member(NodeId(other.identity)))
         });
-        copy.observer == self.chosen
+        self.is_of_chosen(copy)
             && original.identity == identity
             && latest.is_member(NodeId(identity))
             && self.configurations_in_force().len() == 1

@@ -34,10 +34,12 @@
 //! sights.rs     what clients may see, and the state after a restart
 //! states.rs     state in memory and on disk
 //! recovered.rs  logs that continue another one
+//! branches.rs   several histories of one cluster, after a rollback
 //! ```
 
 mod answers;
 mod archive;
+mod branches;
 mod clusters;
 mod conduct;
 mod confirmations;
@@ -71,6 +73,7 @@ use raftkv_raft::Index;
 
 pub(crate) use answers::Invocation;
 pub(crate) use archive::Archive;
+pub(crate) use branches::Branches;
 pub(crate) use clusters::{CopiedView, Inheritance, Observers};
 pub(crate) use conduct::{Conduct, Verdict};
 pub(crate) use durability::Needed;
@@ -148,6 +151,8 @@ pub(crate) struct Observer {
     is_fork: bool,
     /// The members whose older copies have begun such a history.
     forkers: Vec<u64>,
+    /// Set once a copy may have cost committed entries. The observer then watches no machine.
+    pub(crate) branches: Option<Branches>,
     /// The recoveries and restores that the log has passed through.
     leaps: Vec<recovered::Leap>,
     /// Content of the committed entries.
@@ -225,6 +230,7 @@ impl Observer {
             supersedes: Vec::new(),
             is_fork: false,
             forkers: Vec::new(),
+            branches: None,
             leaps: Vec::new(),
             decided_entries: Vec::new(),
             decided_terms: Vec::new(),
@@ -316,6 +322,9 @@ impl Observer {
     /// Records a violation.
     pub(crate) fn violate(&mut self, invariant: &'static str, node: Option<usize>, what: String) {
         if self.only_invariant.as_ref().is_some_and(|only| only != invariant) && invariant != "panic" {
+            return;
+        }
+        if self.branches.is_some() && !branches::STILL_CHECKED.contains(&invariant) {
             return;
         }
         self.violations.push(Violation {

@@ -13,7 +13,7 @@
 use std::collections::HashMap;
 
 use raftkv_raft::simulation::mark;
-use raftkv_raft::{Configuration, Entry, EntryId, EntryKind};
+use raftkv_raft::{Configuration, Entry, EntryId};
 
 use super::clusters::cluster_of;
 use super::view::{Mirrored, NodeView, chain_of};
@@ -59,12 +59,6 @@ impl Observer {
         self.views
             .get(self.current[slot])
             .map_or(0, |view| view.durable.len())
-    }
-
-    /// Returns whether the log of `other` has all entries that `slot` has applied.
-    pub(crate) fn has_entries_of(&self, other: usize, slot: usize) -> bool {
-        let view = self.views.get(self.current[slot]);
-        view.is_none_or(|view| self.durable_entries(other) as u64 >= view.applied)
     }
 
     /// Returns an observer for the same run that has seen no cluster.
@@ -135,24 +129,6 @@ impl Observer {
         let view = &self.views[self.current[slot]];
         let last = super::view::at(&view.log, view.commit.max(view.stored_commit));
         last.is_some_and(|last| self.leaders.contains_key(&last.term))
-    }
-
-    /// Returns the log time between the first and the last command that the leaders of this observer have committed, as far as
-    /// the node knows. After a crash, it may not know that its last entries were committed (docs/operations/disasters.md).
-    pub(crate) fn own_history_us(&self, slot: usize) -> u64 {
-        let view = &self.views[self.current[slot]];
-        let known = view.commit.max(view.stored_commit);
-        let entries = self.decided_entries.iter().map(|decided| &decided.entry);
-        let own = entries.filter(|entry| {
-            entry.kind == EntryKind::Command
-                && entry.id.index.get() <= known
-                && self.leaders.contains_key(&entry.id.term.0)
-        });
-        let mut times = own.map(|entry| entry.stamp.log_time_us);
-        times
-            .next()
-            .zip(times.next_back())
-            .map_or(0, |(first, last)| last - first)
     }
 
     /// Checks a new cluster that continues this log, and returns its observer. The first view is that of its node.

@@ -138,7 +138,8 @@ impl Observer {
     /// Checks that a majority has admitted a node that gives up its damaged files.
     pub(crate) fn gave_up_files(&mut self, slot: usize, identity: NodeId) {
         let mut decided = self.decided_configurations.iter();
-        if !decided.any(|(_, configuration)| configuration.is_member(raftkv_raft::NodeId(identity.0))) {
+        let member = raftkv_raft::NodeId(identity.0);
+        if self.branches.is_none() && !decided.any(|(_, configuration)| configuration.is_member(member)) {
             let what = "gives up its damaged files, but no committed entry has admitted it".to_owned();
             self.violate("I37", Some(slot), what);
         }

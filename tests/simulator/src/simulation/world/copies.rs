@@ -18,7 +18,7 @@ use super::promises::Risk;
 use super::volume::Volume;
 use super::{Micros, World};
 use crate::simulation::observer::CopiedView;
-use crate::simulation::schedule::Remains;
+use crate::simulation::schedule::{NodeSet, Remains};
 
 /// The files of a data directory.
 pub struct DirectoryCopy {
@@ -154,11 +154,33 @@ impl World {
         let is_own = self.machines[slot].identity == copy.identity && self.machines[slot].process.is_some();
         (is_own && self.may_risk(Risk::RollBack(slot, &copy))).then_some(())?;
         mark("disasters: a node was rolled back");
-        self.kill(slot, Remains::Synced, REFIT_US);
-        self.machines[slot].put_copy(&copy, Provenance::RolledBack);
-        self.machines[slot].is_obsolete = true;
+        self.restart_from(slot, &copy);
         self.observer.roll_back(slot, &copy.view);
         Some(())
+    }
+
+    pub(super) fn roll_back_anyway(&mut self, nodes: NodeSet) -> Option<()> {
+        let mut copies = self.disasters.copies.clone();
+        copies.retain(|slot, copy| {
+            nodes.contains(*slot)
+                && self.machines[*slot].identity == copy.identity
+                && self.may_risk(Risk::RollBackAnyway(copy))
+        });
+        (!copies.is_empty()).then_some(())?;
+        mark("disasters: nodes were rolled back, whatever the others had");
+        for (slot, copy) in copies {
+            self.restart_from(slot, &copy);
+        }
+        self.allow_lost_writes("nodes are rolled back, whatever the others have");
+        Some(())
+    }
+
+    fn restart_from(&mut self, slot: usize, copy: &KeptCopy) {
+        self.kill(slot, Remains::Synced, REFIT_US);
+        self.machines[slot].put_copy(copy, Provenance::RolledBack);
+        self.machines[slot].is_obsolete = true;
+        self.disasters.rolled_back_at = self.now;
+        self.start_after(slot, REFIT_US);
     }
 
     /// The node must notice that its log is not whole (R107). Its last batch is proven, as for a flipped bit.

@@ -75,6 +75,11 @@ impl Damage {
         self.store = None;
     }
 
+    /// Returns whether the files of a store stay damaged until a repair replaces them.
+    pub(super) fn lasts(&self) -> bool {
+        self.store.is_some() && self.outage_until.is_none()
+    }
+
     /// Makes all large values of a store unreadable.
     pub(super) fn lose_values(&mut self, store: StoreNumber, base: &TwinBase) {
         self.store = Some((store, false));
@@ -112,7 +117,7 @@ impl Damage {
 }
 
 /// The keys of the rows of one kind.
-fn keys_in(base: &TwinBase, kind: u8) -> BTreeSet<Bytes> {
+pub(super) fn keys_in(base: &TwinBase, kind: u8) -> BTreeSet<Bytes> {
     let rows = base
         .view()
         .into_iter()
@@ -376,30 +381,5 @@ impl World {
     pub(super) fn has_damaged(&self) -> bool {
         let mut disks = self.machines.iter().map(|machine| &machine.damage);
         disks.any(Damage::has_struck)
-    }
-
-    /// Returns whether damaged nodes have no source: no intact voter of the core can continue with their logs.
-    pub(super) fn is_beyond_repair(&self, core: &[usize]) -> bool {
-        // After an outage each node has its own state.
-        if self
-            .machines
-            .iter()
-            .any(|machine| machine.damage.outage_until.is_some())
-        {
-            return false;
-        }
-        let nodes = || {
-            core.iter()
-                .filter_map(|&slot| Some(&self.machines[slot].process.as_ref()?.node))
-        };
-        let damaged = nodes().filter(|node| node.is_state_damaged());
-        let Some(base) = damaged.filter_map(|node| Some(node.raft()?.base().index)).max() else {
-            return false;
-        };
-        let decided = self.observer.decided_configuration();
-        let intact = nodes().filter(|node| !node.is_state_damaged());
-        !intact
-            .filter_map(|node| node.raft())
-            .any(|raft| raft.commit() >= base && decided.is_some_and(|decided| decided.is_voter(raft.id())))
     }
 }

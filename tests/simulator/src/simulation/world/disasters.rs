@@ -3,15 +3,16 @@
 //! A machine that runs no member of the chosen cluster is *left out*: clients do not use it, as the manual demands. It gets a
 //! write now and then if it leads, so that its observer has entries to check.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use raftkv_core::data_directory::fence;
-use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Condition, Limits, Request};
+use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Condition, Limits, NodeId, Request};
 use raftkv_raft::RoleName;
 use raftkv_raft::simulation::mark;
 
 use super::copies::{KeptCopy, Provenance};
+use super::lost_writes::Phase;
 use super::machine::{self, Machine, Waiting};
 use super::operators::REFIT_US;
 use super::promises::Risk;
@@ -42,6 +43,12 @@ pub(super) struct Disasters {
     /// Whether the chosen cluster has lost more disks than it survives.
     pub(super) has_lost_majority: bool,
     pub(super) has_run_a_copy: bool,
+    /// The time of the last rollback.
+    pub(super) rolled_back_at: Micros,
+    /// Set once a copy may have cost acknowledged writes.
+    pub(super) phase: Option<Phase>,
+    /// The identities that have had a second directory then.
+    pub(super) copied: BTreeSet<NodeId>,
     are_writes_arranged: bool,
 }
 
@@ -56,20 +63,33 @@ pub(super) enum DisasterStep {
     Waits(ProcessId),
     /// The leaders of the other clusters get a write.
     Writes,
+    /// The next step of a run that may have lost writes.
+    Branches,
 }
 
 impl World {
     pub(super) fn disaster_step(&mut self, step: DisasterStep) {
         match step {
             DisasterStep::Waits(process) => self.restart_successor(process),
-            DisasterStep::Writes => self.write_to_other_clusters(),
+            DisasterStep::Writes => {
+                self.write_without_clients();
+                self.arrange_disaster_step(WRITE_EVERY_US, DisasterStep::Writes);
+            }
+            DisasterStep::Branches => self.step_among_branches(),
             _ if self.settling.is_some() => {}
             DisasterStep::Again { disaster, tries } => self.try_disaster(disaster, tries),
             DisasterStep::Ends { slot, uses } if self.machines[slot].uses != uses => {}
             // Its disk was empty already, and it has joined.
             DisasterStep::Ends { slot, .. } if self.is_good_member(slot) => {}
-            DisasterStep::Ends { slot, .. } if slot >= self.scenario.plan.nodes => self.switch_off(slot),
-            DisasterStep::Ends { slot, .. } => self.join_new_cluster(slot),
+            DisasterStep::Ends { slot, .. } => self.retire(slot),
+        }
+    }
+
+    /// Ends the use of a directory that is left out.
+    pub(super) fn retire(&mut self, slot: usize) {
+        match slot < self.scenario.plan.nodes {
+            true => self.join_new_cluster(slot),
+            false => self.switch_off(slot),
         }
     }
 
@@ -97,6 +117,7 @@ impl World {
             Disaster::Copy { node } => self.keep_copy(slot(node)?)?,
             Disaster::Backup => self.take_backup()?,
             Disaster::RollBack { node } => self.roll_back(slot(node)?)?,
+            Disaster::RollBackAnyway { nodes } => self.roll_back_anyway(nodes)?,
             Disaster::CopyInTwoPasses { node } => self.copy_in_two_passes(slot(node)?)?,
             Disaster::Relocate { node } => self.relocate(slot(node)?)?,
             Disaster::RunCopy { node, on, for_us } => self.run_copy(slot(node)?, on, for_us)?,
@@ -275,14 +296,16 @@ impl World {
 
     /// Notes whether clients use a machine, after it has started or has got a log.
     pub(super) fn locate(&mut self, slot: usize) {
-        let is_left_out = slot >= self.scenario.plan.nodes || !self.observer.is_chosen(slot);
+        let is_left_out =
+            slot >= self.scenario.plan.nodes || !self.observer.is_chosen(slot) || self.may_lose_writes();
         self.machines[slot].is_left_out = is_left_out;
         if is_left_out && !std::mem::replace(&mut self.disasters.are_writes_arranged, true) {
             self.arrange_disaster_step(WRITE_EVERY_US, DisasterStep::Writes);
         }
     }
 
-    fn write_to_other_clusters(&mut self) {
+    /// Gives about half of the leaders that are left out a write.
+    pub(super) fn write_without_clients(&mut self) {
         let put = Command::Put {
             key: b"other",
             value: b"v",
@@ -304,6 +327,5 @@ impl World {
                 self.hand(slot, waiting, Request::Write(put.clone()), WRITE_EVERY_US);
             }
         }
-        self.arrange_disaster_step(WRITE_EVERY_US, DisasterStep::Writes);
     }
 }

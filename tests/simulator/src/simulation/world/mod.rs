@@ -35,6 +35,7 @@
 //! copies.rs         copies of directories, and their use
 //! recovery.rs       recoveries and restores
 //! standing.rs       who may found a cluster, take part, or be fenced
+//! lost_writes.rs    the rest of a run in which a copy may have cost writes
 //! rejoins.rs        nodes that return without their data
 //! faults.rs         execution of the schedule
 //! strikes.rs        faults that wait for a coverage mark
@@ -43,6 +44,7 @@
 //! hangs.rs          threads that hang for good
 //! cold_damage.rs    damaged history and log, which a node gives up
 //! damage.rs         damaged states and their repair
+//! beyond_repair.rs  damage that no member can cure
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
 //! settle.rs         the cluster must come to rest
@@ -51,6 +53,7 @@
 //! ```
 
 mod backups;
+mod beyond_repair;
 mod carry_out;
 mod clients;
 mod cold_damage;
@@ -68,6 +71,7 @@ mod forwarding;
 mod hangs;
 mod jobs;
 mod losses;
+mod lost_writes;
 mod machine;
 mod operators;
 
@@ -481,6 +485,7 @@ impl World {
         let Some(happening) = self
             .unless_hanging(happening)
             .and_then(|one| self.unless_held(one))
+            .filter(|one| self.still_happens(one))
         else {
             return;
         };

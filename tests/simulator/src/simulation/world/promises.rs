@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | a node loses its data; the voters change | a majority keeps its data, whichever of the requested changes take effect | repair.md |
 //! | a member is removed | no other removal and no move is under way | members.md |
-//! | the state of a node is damaged | another member has an intact one, and the entries to bring it up to date | repair.md |
+//! | the state of a node is damaged | another member has an intact one, although it may be down or lag | repair.md |
 //! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
 //! | a node moves | it knows where all members are, no other node moves, and another member knows it, unless it votes alone | members.md |
 //! | two nodes exchange their addresses | each may move, and is in a quorum without the other; no state is damaged | members.md |
@@ -14,6 +14,9 @@
 //! | a directory is recovered | it is intact | disasters.md |
 //!
 //! Any number of disks may also be lost at once (`Disaster::LoseDisks`). That can cost the quorum, but never safety.
+//!
+//! Any number of nodes may also be rolled back at once, whatever the others have, if that is the only mistake
+//! (`Disaster::RollBackAnyway`). That can cost writes, but a node that has them must keep them, and warn (`lost_writes.rs`).
 
 use std::collections::BTreeSet;
 
@@ -49,6 +52,8 @@ pub(super) enum Risk<'a> {
     Swap(usize, usize),
     /// The machine restarts from this copy.
     RollBack(usize, &'a KeptCopy),
+    /// Likewise, but the cluster need only notice a loss of writes.
+    RollBackAnyway(&'a KeptCopy),
     /// The copy runs on a further machine.
     SecondProcess(&'a KeptCopy),
     /// A new cluster is made from the machine's directory, or from a later copy of it.
@@ -72,14 +77,7 @@ impl World {
             }
             Risk::DamagedState(slot) => {
                 let is_source = |other: &Machine| {
-                    other.slot != slot
-                        && other.process.is_some()
-                        && !other.is_damaged()
-                        && self.is_good_member(other.slot)
-                        && self.observer.has_entries_of(other.slot, slot)
-                        && !self
-                            .asked_changes()
-                            .any(|it| *it == Shrinking::Removal(other.slot))
+                    other.slot != slot && !other.is_damaged() && self.is_good_member(other.slot)
                 };
                 !self.machines[slot].is_left_out
                     && self.machines.iter().filter(|machine| machine.is_moving).count() < 2
@@ -111,6 +109,12 @@ impl World {
                 is_only_copy(copy)
                     && self.observer.is_outlived(&copy.view, true)
                     && self.keeps_quorum(&[slot], None)
+            }
+            Risk::RollBackAnyway(copy) => {
+                let is_another_mistake = |machine: &Machine| machine.is_left_out && !machine.is_given_up;
+                is_only_copy(copy)
+                    && self.observer.is_of_chosen(&copy.view)
+                    && !self.machines.iter().any(is_another_mistake)
             }
             Risk::SecondProcess(copy) => {
                 is_only_copy(copy)

@@ -42,8 +42,8 @@ impl World {
                 machine.is_obsolete = true
             }
             Restart::Recheck | Restart::Mended => {}
-            // A copy that counts as a move has lost what its original has acknowledged since.
-            Restart::Behind if machine.runs_a_copy() => self.is_over = true,
+            // A copy and its original each lack what the other has acknowledged.
+            Restart::Behind if self.disasters.copied.contains(&identity) => machine.is_obsolete = true,
             _ if machine.has_lost_data() => {}
             _ => {
                 let what = format!("gives up a data directory that is intact: {reason:?}");

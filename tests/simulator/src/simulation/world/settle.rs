@@ -187,7 +187,7 @@ impl World {
         identity.is_some_and(|identity| in_force.iter().any(|known| known.is_member(identity)))
     }
 
-    fn heal(&mut self, core: &[usize]) {
+    pub(super) fn heal(&mut self, core: &[usize]) {
         let (set, has_slow_link) = (NodeSet::of(core), self.has_slow_link());
         self.network.heal(set);
         for slot in 0..self.machines.len() {
@@ -240,7 +240,7 @@ impl World {
     /// Returns the time limit: ten times the longest wait before an election (five election timeouts, four of
     /// them added where nodes were late), and the time to bring a follower up to date entry by entry, with a
     /// flush for each.
-    fn rest_bound(&self) -> Micros {
+    pub(super) fn rest_bound(&self) -> Micros {
         let plan = &self.scenario.plan;
         let elections = 50 * plan.raft.election_timeout_us;
         let entries = self.observer.decided_entries() + 200;

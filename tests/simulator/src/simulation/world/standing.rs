@@ -1,22 +1,22 @@
 //! Checks of who may take part: when a cluster may be founded (I42), what a copy of a directory may do (I43), and when a node
 //! may or must take itself out (I52). They follow docs/operations/fencing.md.
 //!
-//! Some promises there end when a copy has taken a further step, such as a change of the members. The run then ends too.
+//! Some promises there end when a copy has taken a further step, such as a change of the members. The run then continues
+//! with those that remain (`lost_writes.rs`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_core::data_directory::fence;
 use raftkv_core::internal::{FOUNDING_WAIT, Fence, Output, Replica};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::WarningKind;
+use raftkv_core::replica::{LogEvent, WarningKind};
 use raftkv_protocol::internal::{Condition, FenceCause, Message, NodeMessage, Occasion};
 use raftkv_protocol::{
     Address, ClusterVersion, Introduction, Member, MembershipMessage, MembershipStatus, NodeId, PeerMessage,
     RaftBody,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mark;
 
 use super::copies::Provenance;
 use super::disasters::DisasterStep;
@@ -27,8 +27,8 @@ use crate::simulation::trace::Traced;
 /// Time for which a call certainly holds up a founder.
 const CALL_COUNTS: Duration = Duration::from_secs(4);
 
-/// Length of a history that a snapshot may replace unnoticed (docs/operations/disasters.md).
-const FIRST_MOMENTS_US: Micros = 1_000_000;
+/// Time for which a late message can pass for the answer of a former member that it is empty (docs/operations/fencing.md).
+const LATE_ANSWER_COUNTS: Duration = Duration::from_secs(5);
 
 /// Time until an operator looks at a new cluster that does not begin.
 const LOOKS_AFTER_US: Micros = 500_000;
@@ -48,9 +48,10 @@ pub(super) struct Heard {
     callers: BTreeMap<Address, (NodeId, Time)>,
     /// Likewise the nodes that wait beside damaged files.
     damaged_callers: BTreeMap<Address, Time>,
-    /// The addresses that can count as silent, because it has got a late message of a former identity there, or of a
-    /// member that had no log then.
-    doubtful: BTreeSet<Address>,
+    /// The last late message without a log from each address: of a former identity, or of a member that had no log then.
+    late_empty: BTreeMap<Address, Time>,
+    /// Whether it runs on an older copy, and has had a message of a leader.
+    pub(super) has_heard_a_leader: bool,
     /// The first round of heartbeats in which its leader has shown that it has lost acknowledged entries.
     behind_since: Option<u64>,
 }
@@ -63,19 +64,19 @@ impl Heard {
 }
 
 impl Machine {
-    fn node(&self) -> Option<&Replica> {
+    pub(super) fn node(&self) -> Option<&Replica> {
         Some(&self.process.as_ref()?.node)
     }
 
     /// The members in the last configuration of its running node.
-    fn members(&self) -> Vec<Member> {
+    pub(super) fn members(&self) -> Vec<Member> {
         self.node()
             .map(|node| node.status(Time(0)).members)
             .unwrap_or_default()
     }
 
     /// Returns whether its running node has a member with the name and the address of another machine.
-    fn lists(&self, other: &Machine) -> bool {
+    pub(super) fn lists(&self, other: &Machine) -> bool {
         self.members().iter().any(|member| other.has_place_of(member))
     }
 
@@ -83,8 +84,30 @@ impl Machine {
         member.name == self.name && member.address == self.address
     }
 
-    fn votes(&self) -> bool {
+    pub(super) fn votes(&self) -> bool {
         self.node().is_some_and(|node| node.mode().votes)
+    }
+
+    /// Returns whether its running node raises this warning.
+    pub(super) fn warns(&self, now: Micros, kind: WarningKind) -> bool {
+        let warnings = self.node().map(|node| node.warnings(self.clock.local(now)));
+        warnings.iter().flatten().any(|warning| warning.kind == kind)
+    }
+
+    /// Returns a complaint if its node takes part, and must not.
+    fn forbidden_part(&self) -> Option<&'static str> {
+        let process = self.process.as_ref()?;
+        let raft = process.node.raft()?;
+        match self.provenance {
+            _ if self.fenced_in.is_some() && self.votes() => Some("takes part, although it is fenced"),
+            Provenance::FormerMachine if raft.leader().is_some() => {
+                Some("takes part, although its member has moved")
+            }
+            Provenance::Copy if process.heard.is_known_copy && self.votes() => {
+                Some("takes part, although it has run beside its original")
+            }
+            _ => None,
+        }
     }
 }
 
@@ -98,25 +121,20 @@ impl World {
             }
             _ => None,
         };
-        let is_present = |asker: &Introduction, one: &Machine| {
-            one.identity == asker.identity && (asker.formed.is_some() || !self.observer.is_formed(one.slot))
+        let is_empty = |asker: &Introduction, one: &Machine| {
+            one.identity == asker.identity && !self.observer.of(one.slot).is_formed(one.slot)
         };
-        let mut former = asker
-            .filter(|asker| !self.machines.iter().any(|one| is_present(asker, one)))
-            .map(|asker| &asker.address);
-        if let Message::Node(NodeMessage::Statement(statement)) = message
-            && let Occasion::Announces(caller) = &statement.occasion
-            && self.machines.iter().all(|one| one.identity != caller.identity)
-        {
-            former = Some(&caller.address);
-        }
+        let late_empty = asker
+            .filter(|asker| asker.formed.is_none() && !self.machines.iter().any(|one| is_empty(asker, one)));
         let machine = &mut self.machines[id.slot];
         let (local, provenance) = (machine.clock.local(self.now), machine.provenance);
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
         let (node, heard) = (&process.node, &mut process.heard);
-        heard.doubtful.extend(former.cloned());
+        heard
+            .late_empty
+            .extend(late_empty.map(|asker| (asker.address.clone(), local)));
         if let Message::Node(NodeMessage::Statement(statement)) = message
             && statement.account.condition == Condition::Damaged
             && let Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) =
@@ -149,6 +167,10 @@ impl World {
                 _ => {}
             },
             Message::Peer(PeerMessage::Raft(message)) if provenance == Provenance::RolledBack => {
+                heard.has_heard_a_leader |= matches!(
+                    message.body,
+                    RaftBody::Append { .. } | RaftBody::Heartbeat { .. } | RaftBody::SnapshotPart { .. }
+                );
                 if let (RaftBody::Heartbeat { commit, round, .. }, Some(raft)) = (&message.body, node.raft())
                 {
                     let is_from_its_leader = raft.leader().is_some_and(|leader| leader.0 == message.from.0)
@@ -202,71 +224,66 @@ impl World {
         self.observer.violate("I43", Some(from), what.to_owned());
     }
 
-    /// Checks the part that a node takes after a poll. Returns whether the manual still promises anything.
+    /// Checks the part that a node takes after a poll. Returns whether its outputs are to be carried out.
     pub(super) fn check_standing(&mut self, id: ProcessId, outputs: &[Output]) -> bool {
         if let Some(process) = self.machines[id.slot].process_of(id.life) {
             process.heard.copies.values_mut().for_each(|polls| *polls += 1);
         }
-        let machine = &self.machines[id.slot];
-        let Some((process, raft)) = machine
-            .process
-            .as_ref()
-            .and_then(|one| Some((one, one.node.raft()?)))
-        else {
-            return true;
-        };
-        if !machine.is_left_out && machine.fenced_in.is_none() {
-            return true;
+        if let Some(what) = self.machines[id.slot].forbidden_part() {
+            self.observer.violate("I43", Some(id.slot), what.to_owned());
+            return false;
         }
-        let (votes, observer) = (process.node.mode().votes, self.observer.of(id.slot));
-        let mut written = outputs.iter().flat_map(|output| match output {
-            Output::Write(write) => &write.entries[..],
-            _ => &[],
-        });
+        if let Some(step) = self.step_of_a_copy(id.slot, outputs) {
+            // It belongs to a cluster that has been replaced since. The operator retires it, as the manual says.
+            if !self.observer.has_chosen_id(id.slot) {
+                self.retire(id.slot);
+                return false;
+            }
+            self.allow_lost_writes(step);
+        }
+        self.check_branches(id, outputs);
+        true
+    }
+
+    /// Returns the step, if any, by which a copy has just left what the observer of a single log can follow.
+    fn step_of_a_copy(&self, slot: usize, outputs: &[Output]) -> Option<&'static str> {
+        let (machine, observer) = (&self.machines[slot], self.observer.of(slot));
+        // The first message of its leader can make it give up its identity, within the same batch.
+        let takes_part = || {
+            machine.votes()
+                || outputs
+                    .iter()
+                    .any(|output| matches!(output, Output::LogEvent(LogEvent::TakesPart)))
+        };
+        if machine.provenance == Provenance::Copy && !self.may_lose_writes() && takes_part() {
+            return Some("a copy that has not reached its original counts as a move");
+        }
+        let raft = machine.node()?.raft().filter(|_| observer.is_fork())?;
         let follows = raft.leader().is_some_and(|leader| leader != raft.id());
-        let installs = outputs
-            .iter()
-            .any(|output| matches!(output, Output::Install { .. }));
-        let verdict = match machine.provenance {
-            _ if votes && machine.fenced_in.is_some() => Err("takes part, although it is fenced"),
-            Provenance::FormerMachine if raft.leader().is_some() => {
-                Err("takes part, although its member has moved")
-            }
-            Provenance::Copy if votes && process.heard.is_known_copy => {
-                Err("takes part, although it has run beside its original")
-            }
-            Provenance::Copy if votes => Ok("a copy that has not reached its original counts as a move"),
-            _ if !observer.is_fork() => return true,
-            _ if follows && !observer.has_committed_here(id.slot) => {
-                Ok("an older copy follows the leader before it has stored a commit of its own")
-            }
-            _ if installs && observer.own_history_us(id.slot) > FIRST_MOMENTS_US => {
-                Err("lets a snapshot replace its own history")
-            }
-            _ if installs => Ok("a snapshot replaces the first moments of another history"),
-            _ if written.any(|entry| entry.configuration.is_some()) => {
-                Ok("an older copy changes its members, and can look newer")
-            }
-            _ => return true,
-        };
-        match verdict {
-            Ok(limit) => {
-                mark("disasters: a run ended at a limit that the manual states");
-                self.trace
-                    .note(self.now, Some(id.slot), Traced::Settle, [0, 2], || {
-                        limit.to_owned()
-                    });
-            }
-            Err(what) => self.observer.violate("I43", Some(id.slot), what.to_owned()),
+        if follows && !observer.has_committed_here(slot) {
+            return Some("an older copy follows the leader before it has stored a commit of its own");
         }
+        outputs.iter().find_map(|output| match output {
+            Output::Install { .. } => Some("a snapshot replaces the history of an older copy"),
+            Output::Write(write) if write.entries.iter().any(|entry| entry.configuration.is_some()) => {
+                Some("an older copy changes its members, and can look newer")
+            }
+            _ => None,
+        })
+    }
+
+    /// Ends a run in which the manual promises nothing more.
+    pub(super) fn end_at_limit(&mut self, slot: usize, limit: &str) {
+        self.trace
+            .note(self.now, Some(slot), Traced::Settle, [0, 2], || limit.to_owned());
         self.is_over = true;
-        false
     }
 
     /// Checks that a node has a cause for its fence, and stores it.
     pub(super) fn record_fence(&mut self, id: ProcessId, fence: &Fence) {
         let machine = &self.machines[id.slot];
         let has_cause = match fence.cause {
+            cause if self.may_lose_writes() => self.has_cause_among_branches(id.slot, cause),
             FenceCause::Superseded => self.observer.is_superseded(id.slot),
             FenceCause::Outdated => machine.runs_a_copy(),
             FenceCause::OtherHistory => self.observer.of(id.slot).is_fork(),
@@ -274,9 +291,9 @@ impl World {
         let is_watched = self.script.is_none();
         // The entry of its move was lost with the leader (docs/operations/members.md).
         let lacks_its_move = || self.observer.of(id.slot).has_lost_configuration(id.slot);
-        if is_watched && machine.is_moving && lacks_its_move() && fence.cause == FenceCause::Outdated {
-            mark("disasters: a run ended at a limit that the manual states");
-            self.is_over = true;
+        let is_moving = machine.is_moving && is_watched && !self.may_lose_writes();
+        if is_moving && lacks_its_move() && fence.cause == FenceCause::Outdated {
+            self.end_at_limit(id.slot, "the entry of a move was lost");
         } else if is_watched && !has_cause {
             let what = format!("is fenced without a cause: {}", fence.explanation);
             self.observer.violate("I52", Some(id.slot), what);
@@ -316,15 +333,13 @@ impl World {
                 other.identity == identity && self.observer.of(other.slot).is_formed(other.slot)
             })
         };
-        let counts =
-            |address: &Address, at: Time| local.since(at) < CALL_COUNTS && !heard.doubtful.contains(address);
-        let mut callers = heard
-            .callers
-            .iter()
-            .filter(|(address, (_, at))| counts(address, *at));
+        let counts = |at: Time| local.since(at) < CALL_COUNTS;
+        let mut callers = heard.callers.iter().filter(|(_, (_, at))| counts(*at));
         let mut former = machine.former_members.iter();
         let is_still_there = |member: &Member| {
-            with_log(member.identity, &member.address).is_some() && !heard.doubtful.contains(&member.address)
+            let late = heard.late_empty.get(&member.address);
+            with_log(member.identity, &member.address).is_some()
+                && late.is_none_or(|at| local.since(*at) >= LATE_ANSWER_COUNTS)
         };
         // A joint configuration also names the members that leave. A removed or fenced node claims no other one.
         let keeps_its_place = |caller: &Machine| {
@@ -342,7 +357,7 @@ impl World {
         };
         let still_waits = |(address, at): (&Address, &Time)| {
             let caller = self.slot_of(address).map(|slot| &self.machines[slot]);
-            counts(address, *at) && caller.is_some_and(|caller| caller.refused_identity.is_some())
+            counts(*at) && caller.is_some_and(|caller| caller.refused_identity.is_some())
         };
         let objection = if local.since(heard.started_at) < FOUNDING_WAIT {
             Some("without listening for one")
@@ -458,20 +473,21 @@ impl World {
             let version = machine.node().and_then(|node| node.info().cluster_version);
             machine.votes() && version == Some(ClusterVersion::HIGHEST)
         };
+        let has_lost_writes =
+            other.fence_cause() == Some(FenceCause::OtherHistory) && self.observer.has_chosen_id(other.slot);
+        if has_lost_writes
+            && is_present(member)
+            && member.lists(other)
+            && !member.warns(self.now, WarningKind::LostWrites)
+        {
+            return Some(("I68", "is fenced for its history, and causes no warning at"));
+        }
         // A node with nothing but the bootstrap entry has never served.
         let has_data = self.observer.of(other.slot).durable_entries(other.slot) > 1;
         if !(has_data && is_present(other) && is_present(member)) || member.is_left_out {
             return None;
         }
-        let warns = |machine: &Machine| {
-            let warnings = machine
-                .node()
-                .map(|node| node.warnings(machine.clock.local(self.now)));
-            warnings
-                .iter()
-                .flatten()
-                .any(|warning| warning.kind == WarningKind::OtherCluster)
-        };
+        let warns = |machine: &Machine| machine.warns(self.now, WarningKind::OtherCluster);
         let is_its_member = |it: &Member| it.identity == other.identity;
         let is_at_a_known_address = other.members().iter().any(|it| it.address == member.address);
         let is_lone_founder =

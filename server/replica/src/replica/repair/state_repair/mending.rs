@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use raftkv_protocol::NodeId;
 use raftkv_protocol::internal::{FoundRows, NodeMessage, Pieces, WantedRows};
-use raftkv_raft::simulation::{mark, mutant};
+use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, Index, Time};
 
 use crate::replica::shared::core::Core;
@@ -67,6 +67,7 @@ impl Mending {
     pub(super) fn widen(&mut self, core: &Core, scope: MendScope) {
         self.end();
         self.rounds = self.rounds.max(1);
+        planted!("partial_repair_left_out" => return);
         self.jobs.push(MendJob::Begin {
             scope,
             cluster: core.members.current().cluster,

@@ -170,6 +170,7 @@ impl Peers {
 
     /// Warns of a node that has committed entries which the cluster lacks, or of a leader that lacks those of this node.
     pub(super) fn lost_writes_warning(&self, core: &Core, now: Time) -> Option<Warning> {
+        planted!("lost_writes_not_reported" => return None);
         let (cluster, cause) = (core.members.current().cluster, FenceCause::OtherHistory);
         let mut others = self.statements.fresh(now).map(|(_, said)| said);
         let other = others.find(|said| said.cluster == Some(cluster) && said.is_fenced_by(cause));
