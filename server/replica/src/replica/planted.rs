@@ -221,6 +221,26 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "an empty node founds a cluster, because a late join request shows a member without its log (R102)",
     ),
     (
+        "former_identity_hides_a_member",
+        "an empty node founds a cluster, because a late message of a former identity displaces the call of a member (R169)",
+    ),
+    (
+        "partial_repair_left_out",
+        "a damaged node waits for a whole state, although it can get the rows that it lacks (R123)",
+    ),
+    (
+        "fenced_copy_ignores_later_members",
+        "the warning of lost writes ends when a fenced copy restarts, which does not list the present members (R109)",
+    ),
+    (
+        "lost_writes_not_reported",
+        "no node warns of the committed entries that the leader lacks (R109)",
+    ),
+    (
+        "lagging_member_sends_only_old_rows",
+        "a damaged leader waits for a row that a lagging member has only in its memory (R170)",
+    ),
+    (
         "later_message_hides_damaged_files",
         "an empty node founds a cluster, because the last message of a damaged node does not show its files (R102)",
     ),
