@@ -7,8 +7,8 @@ use axum::extract::Extension;
 use axum::http::Uri;
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, At, Change, DiffPage, Header, HistoryRequest, HistorySubject, KeySpan, Request, Revision, Shape,
-    format_utc,
+    Answer, At, Change, DiffPage, Difference, Header, HistoryRequest, HistorySubject, KeySpan, Request,
+    Revision, Shape, format_utc,
 };
 
 use super::answer;
@@ -52,9 +52,13 @@ static TO_REVISION: Parameter = Parameter {
 };
 
 /// The parameters of `GET /v1/history`.
-pub(super) static HISTORY: [&Parameter; 6] = [
-    &parameter::KEY,
+pub(super) static HISTORY: [&Parameter; 10] = [
+    &ONE_KEY,
+    &parameter::PREFIX,
+    &parameter::FROM,
+    &parameter::TO,
     &NEWEST,
+    &parameter::KEYS_ONLY,
     &LIMIT,
     &parameter::CURSOR,
     &parameter::CONSISTENCY,
@@ -79,17 +83,38 @@ pub(super) static DIFF: [&Parameter; 11] = [
 /// `GET /v1/history`
 pub(super) async fn history(Extension(api): Shared, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &HISTORY)?;
-    let key = query.required(&parameter::KEY)?;
-    let request = request(&query, HistorySubject::Key(key.clone()), &NEWEST)?;
-    let (header, page) = match api.ask(Request::History(Box::new(request))).await? {
-        (header, Answer::History(page)) => (header, page),
-        (_, other) => return Err(unexpected(&other)),
+    let key = query.bytes(&ONE_KEY);
+    let span = api.key_or_span(key.as_deref(), list::span(&query)?)?;
+    let subject = key
+        .clone()
+        .map_or(HistorySubject::Changes(span), HistorySubject::Key);
+    let request = request(&query, subject, &NEWEST)?;
+    let shape = match query.is_set(&parameter::KEYS_ONLY)? {
+        true => Shape::KeysOnly,
+        false => Shape::Records,
+    };
+    let (header, page) = api.ask(Request::History(Box::new(request.clone()))).await?;
+    let (changes, oldest, next) = match &page {
+        Answer::History(page) => {
+            let changes = page.changes.iter().map(|one| change(one, shape));
+            (changes.collect(), page.oldest, page.cursor.clone())
+        }
+        Answer::Diff(page) => {
+            let changes = page.differences.iter().map(|one| change_in_range(one, shape));
+            (changes.collect(), page.from, page.cursor.clone())
+        }
+        other => return Err(unexpected(other)),
+    };
+    let next = HistoryRequest {
+        cursor: next,
+        ..request
     };
     let body = doc::History {
-        key: Octets::of(&key),
-        changes: page.changes.iter().map(change).collect(),
-        oldest_revision: page.oldest.0,
-        cursor: cursor(page.cursor.as_ref()),
+        key: key.as_deref().map(Octets::of),
+        changes,
+        oldest_revision: oldest.0,
+        cursor: cursor(next.cursor.as_ref()),
+        next_revision: next.cursor()?.map(|position| position.to.0),
     };
     Ok(answer::json(&header, &body))
 }
@@ -113,7 +138,7 @@ pub(super) async fn diff(Extension(api): Shared, uri: Uri) -> Outcome {
         doc::Difference {
             key: Octets::of(&difference.key),
             before: Nullable(before.map(|record| Record::without_key(record, Shape::Records))),
-            change: change(&difference.change),
+            change: change(&difference.change, Shape::Records),
         }
     });
     let body = doc::Diff {
@@ -163,17 +188,33 @@ fn cursor(cursor: Option<&Bytes>) -> Nullable<String> {
     Nullable(cursor.map(|cursor| cursor_text(cursor)))
 }
 
-fn change(change: &Change) -> doc::Change<'_> {
+fn change(change: &Change, shape: Shape) -> doc::Change<'_> {
     let record = change.record.as_ref();
+    let with_value = record.filter(|_| shape == Shape::Records);
     doc::Change {
+        key: None,
         revision: change.revision.0,
         time: change.time_us.map(format_utc),
         author: change.author.as_deref(),
         deleted: record.is_none(),
-        value: record.map(|record| Octets::of(&record.value)),
+        value: with_value.map(|record| Octets::of(&record.value)),
         create_revision: record.map(|record| record.create_revision.0),
         version: record.map(|record| record.version),
         lease: record.and_then(|record| record.lease).map(Text),
         remaining_seconds: change.remaining_ms.map(Seconds),
+        before: None,
+    }
+}
+
+/// A change with its key, and with the record that it replaced.
+fn change_in_range(difference: &Difference, shape: Shape) -> doc::Change<'_> {
+    let before = difference.before.as_ref().map(|record| Record {
+        remaining_seconds: difference.before_remaining_ms.map(Seconds),
+        ..Record::without_key(record, shape)
+    });
+    doc::Change {
+        key: Some(Octets::of(&difference.key)),
+        before,
+        ..change(&difference.change, shape)
     }
 }

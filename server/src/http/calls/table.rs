@@ -205,7 +205,7 @@ pub(super) static CALLS: &[Call] = &[
             ("history", "get_history"),
             Method::Get,
             "/v1/history",
-            "Lists the changes of a key in pages, newest first.",
+            "Lists the changes of a key or a range in pages, newest first.",
         )
     },
     Call {

@@ -12,21 +12,25 @@ use super::{Kind, Nullable, Octets, Record, Schemas, Text};
 
 documents! {
     answer History<'a> {
-        key: Octets<'a> = "The key.",
-        changes: Vec<Change<'a>> = "The changes, newest first.",
+        key: Option<Octets<'a>> = "The key, unless a range was requested.",
+        changes: Vec<Change<'a>> = "The changes, newest first. Those of one revision are ordered by key.",
         oldest_revision: u64 = "The oldest readable revision.",
         cursor: Nullable<String> = "Cursor of the next page; null: this is the last page.",
+        next_revision: Option<u64> = "With a cursor: the newest revision that the next page can contain.",
     }
     answer Change<'a> {
+        key: Option<Octets<'a>> = "In the history of a range: the key.",
         revision: u64 = "The revision of the change.",
         time: Option<String> = "The time of the change (UTC), if history contains it.",
         author: Option<&'a str> = "The name of the client that made the change, if it was recorded.",
         deleted: bool = "Was the key deleted, or did it expire?",
-        value: Option<Octets<'a>> = "The new value.",
+        value: Option<Octets<'a>> = "The new value, unless only keys were requested.",
         create_revision: Option<u64> = "The revision that created the key.",
         version: Option<u64> = "Number of writes since the key was created.",
         lease: Option<Text<LeaseId>> = "The lease that the key was attached to.",
         remaining_seconds: Option<Seconds> = "Time until the value's time to live ends; 0 if it has passed.",
+        before: Option<Record<'a>> =
+            "In the history of a range: the record that was replaced or deleted, with its remaining time to live.",
     }
     answer Diff<'a> {
         from_revision: u64 = "The older revision.",

@@ -1,5 +1,6 @@
 //! History, diff and undo with whole servers: over HTTP, in the client library and in kvctl.
 
+mod prefix;
 mod ranges;
 mod undo;
 
