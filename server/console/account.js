@@ -1,8 +1,10 @@
 // Sign-in, and the rights of the user. They only decide which actions are offered; the server enforces them.
 
 import { get, logIn, session, setToken, token } from './api.js';
-import { field, fromText, prefixEnd, showKey } from './bytes.js';
-import { button, dialog, fill, go, h, href, input, labelled, putAside, sentence } from './dom.js';
+import { field, folderOf, fromText, prefixEnd, showKey } from './bytes.js';
+import { dialog, putAside } from './dialog.js';
+import { button, go, h, href, input, labelled, sentence, update } from './dom.js';
+import { poll } from './poll.js';
 
 const NOBODY = {
   name: null, method: 'none', expires: null, admin: false, roles: [], read: [], write: [], read_ranges: [], write_ranges: [],
@@ -23,20 +25,59 @@ export const may = (right, prefix) => covers(right, prefix, prefixEnd(prefix));
 
 export const mayKey = (right, key) => covers(right, key, `${key}\0`);
 
-/** The prefix with which a view starts. */
-export const firstPrefix = () => (may('read', '') ? '' : fromText(account.read[0] ?? ''));
+/**
+ * The parts of a prefix that the user may read, in the order of the keys.
+ * @param {string} prefix
+ * @returns {import('./cautions.js').Span[]}
+ */
+export function readableSpans(prefix) {
+  const end = prefixEnd(prefix);
+  return ranges('read')
+    .map(({ from, to }) => ({ from: from > prefix ? from : prefix, to: end === null || (to !== null && to < end) ? to : end }))
+    .filter(({ from, to }) => to === null || from < to)
+    .sort((a, b) => (a.from < b.from ? -1 : 1));
+}
+
+/** The prefix with which a view starts: the innermost folder that has all keys that the user may read. */
+export function homePrefix() {
+  const spans = readableSpans('');
+  const hasAll = end => end === null || (spans.at(-1).to !== null && spans.at(-1).to <= end);
+  let folder = folderOf(spans[0]?.from ?? '');
+  while (folder && !hasAll(prefixEnd(folder))) folder = folderOf(folder.slice(0, -1));
+  return folder;
+}
 
 function show(caller) {
   Object.assign(account, caller);
   const quiet = { kind: 'quiet' };
-  fill(document.getElementById('account'),
+  update(document.getElementById('account'),
     account.name && h('a', { href: href('users', { tab: 'account' }) }, showKey(fromText(account.name))),
     token() ? button('Sign out', signOut, quiet) : account.tokens && button('Sign in', () => signIn(), quiet));
 }
 
-export async function identify() {
-  show(await get('v1/whoami'));
+/** Each renewal of a login moves its end, which changes no right. */
+const rights = () => JSON.stringify({ ...account, expires: null });
+
+const needsLogin = () => account.tokens && !account.name && !account.admin && !account.read_ranges.length;
+
+/** Asks the node for the user's rights, and draws the view anew if they have changed. */
+async function checkRights() {
+  const sent = token();
+  // The rights stay as they are after a failure. The monitor reports its cause.
+  const caller = !isSigningIn() && (await get('v1/whoami').catch(() => null));
+  if (!caller || token() !== sent || isSigningIn()) return;
+  const [before, neededLogin] = [rights(), needsLogin()];
+  show(caller);
+  if (rights() !== before) go();
+  if (needsLogin() && !neededLogin) signIn();
 }
+
+/**
+ * Follows the user's rights. Returns after the first attempt to learn them.
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+export const followRights = signal => new Promise(resolve => poll(signal, () => checkRights().then(resolve)));
 
 /** Loads the page anew, so that nothing of the previous user remains. The address can name that user's keys. */
 function startOver() {
@@ -80,17 +121,17 @@ export function signIn(reason, previous = account.name) {
       setToken(null);
       if (user.value) await logIn(user.value, secret.value);
       else setToken(typedToken(secret.value));
-      await identify();
-      // The dialog can be cancelled while its request is on the way.
-      if (!element.open) go();
+      show(await get('v1/whoami'));
     },
   });
   element.addEventListener('close', () => {
     if (previous !== null && previous !== account.name) {
       page.discard();
       startOver();
-    } else if (page.hasDialogs) page.restore();
-    else go();
+    } else {
+      go();
+      page.restore();
+    }
   });
 }
 

@@ -4,7 +4,6 @@ import { field, toQuery } from './bytes.js';
 
 /** Relative, so that the console also works below a path of a proxy. */
 const ROOT = new URL('..', import.meta.url);
-const POLL_MS = 2000;
 const READ_TIMEOUT_MS = 10_000;
 const WRITE_TIMEOUT_MS = 60_000;
 /** A login lasts five minutes, and browsers run the timers of a background tab only once a minute. */
@@ -41,6 +40,10 @@ export class ApiError extends Error {
   constructor({ error, code }) {
     super(error.replace(/^etcdserver: /, ''));
     this.code = code;
+    /** Can the same request have another result in a moment? */
+    this.isTemporary = ['unreachable', 'no_leader', 'overloaded', 'outcome_unknown'].includes(code);
+    /** Is this the error of a write that may have been applied? */
+    this.isUncertain = false;
   }
 }
 
@@ -73,13 +76,27 @@ async function json(target, options, silence) {
 export const get = (path, parameters = {}) =>
   json(path + toQuery(parameters), { signal: AbortSignal.timeout(READ_TIMEOUT_MS) }, 'The node does not answer.');
 
-export const send = (method, target, body, timeoutMs = WRITE_TIMEOUT_MS) =>
-  json(target, { method, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) },
-    'The node did not answer. The change may or may not have been applied.');
+/**
+ * Sends a change. Requests with the same idempotency key `once` are applied only once.
+ * @param {string} method
+ * @param {string} target
+ * @param {unknown} [body]
+ * @param {{ once?: string, timeoutMs?: number }} [options]
+ */
+export async function send(method, target, body, { once, timeoutMs = WRITE_TIMEOUT_MS } = {}) {
+  const headers = once && { 'Idempotency-Key': once };
+  try {
+    return await json(target, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) },
+      'The node did not answer. The change may or may not have been applied.');
+  } catch (error) {
+    error.isUncertain = ['unreachable', 'outcome_unknown'].includes(error.code);
+    throw error;
+  }
+}
 
 /** These calls go without the present token, so that a renewal does not count as a use of the login. */
 function requestTokens(path, body) {
-  const options = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(READ_TIMEOUT_MS) };
+  const options = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT_MS) };
   return json(path, { ...options, isAnonymous: true }, 'The node does not answer.');
 }
 
@@ -117,7 +134,6 @@ export function keepRenewing() {
  */
 export function keepingLogin(name, password, change) {
   const done = change().then(async () => {
-    setToken(null);
     try {
       await logIn(name, password);
     } catch {
@@ -171,22 +187,13 @@ export async function readKey(key, options) {
 
 export const pause = ms => new Promise(resolve => setTimeout(resolve, ms));
 
-/** Runs `step` repeatedly while the page is visible, until the signal is aborted. */
-export async function poll(signal, step) {
-  while (!signal.aborted) {
-    if (!document.hidden) await step();
-    await pause(POLL_MS);
-  }
-}
-
 /** Yields server-sent events. `EventSource` cannot send a token, and does not notice a silent node. */
-export async function* events(target, { lastId, silenceMs, signal }) {
+export async function* events(target, { silenceMs, signal }) {
   const end = new AbortController();
   const startTimer = () => setTimeout(() => end.abort(), silenceMs);
   let timer = startTimer();
   try {
-    const headers = lastId ? { 'Last-Event-ID': lastId } : {};
-    const response = await request(target, { headers, signal: AbortSignal.any([signal, end.signal]) });
+    const response = await request(target, { signal: AbortSignal.any([signal, end.signal]) });
     const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
     let rest = '';
     for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {

@@ -1,5 +1,5 @@
 // @ts-check
-// Probable mistakes in changes of users, roles and tokens. The rules are those of kvctl.
+// Probable mistakes in changes of users, roles and tokens. They include those that kvctl checks for.
 
 import { prefixEnd, showKey, toText } from './bytes.js';
 import { time } from './format.js';
@@ -30,6 +30,14 @@ export function describe(span) {
 }
 
 /**
+ * The doubt about a typed name or key that begins or ends with a space, which is hard to see.
+ * @param {string} bytes
+ * @returns {string | null}
+ */
+export const spaced = bytes =>
+  (/^\s|\s$/.test(toText(bytes) ?? '') ? `"${showKey(bytes)}" begins or ends with a space, which is part of it.` : null);
+
+/**
  * The doubt about typed keys that look like a pattern, a folder or a list, that begin at the first key, or whose
  * prefix ends within a word.
  * @param {Span} span
@@ -38,7 +46,8 @@ export function describe(span) {
 export function mistyped(span) {
   const only = `This permits only the ${describe(span)}`;
   if (!span.from) return `This permits ${describe(span)}.`;
-  if (!isKey(span) && !isPrefix(span)) return null;
+  if (!isKey(span) && !isPrefix(span)) return spaced(span.from) ?? spaced(span.to ?? '');
+  if (spaced(span.from)) return spaced(span.from);
   if (span.from.includes('*')) return `${only}: * is no wildcard, and a prefix needs none.`;
   if (span.from.includes(',')) return `${only}: a comma separates nothing, so grant each key or prefix separately.`;
   if (isKey(span)) return span.from.endsWith('/') ? `${only}: the keys below it need a prefix.` : null;

@@ -23,26 +23,37 @@ export function h(selector, ...children) {
   return fill(element, children);
 }
 
-/**
- * Like `fill`, but keeps the nodes that have not changed, and with them focus, selection and the position of
- * a screen reader. Listeners are kept too, so the label of a button must identify its effect.
- */
-export function update(element, ...children) {
-  const wanted = [...fill(h('div'), children).childNodes];
+function patch(element, wanted) {
   wanted.forEach((node, at) => {
     const old = element.childNodes[at];
     if (!old) element.append(node);
-    else if (old.cloneNode().isEqualNode(node.cloneNode())) update(old, [...node.childNodes]);
+    else if (old.cloneNode().isEqualNode(node.cloneNode())) patch(old, [...node.childNodes]);
     else old.replaceWith(node);
   });
   while (element.childNodes.length > wanted.length) element.lastChild.remove();
 }
 
+/** Runs a change of an element. If that removes the focused control, an equal one gets the focus, or the title. */
+export function keepingFocus(element, change) {
+  const focused = element.contains(document.activeElement) && document.activeElement;
+  change();
+  if (!focused || focused.isConnected) return;
+  const equal = [...element.querySelectorAll(focused.localName)].find(other => other.isEqualNode(focused));
+  (equal ?? document.querySelector('h1'))?.focus({ preventScroll: true });
+}
+
+/**
+ * Like `fill`, but keeps the nodes that have not changed, and with them focus, selection and the position of
+ * a screen reader. Listeners are kept too, so the label of a button must identify its effect.
+ */
+export const update = (element, ...children) =>
+  keepingFocus(element, () => patch(element, [...fill(h('div'), children).childNodes]));
+
 export const href = (view, parameters = {}) => `#/${view}${toQuery(parameters)}`;
 
-/** Opens a view, or reloads it if it is open. */
+/** Opens a view, or draws it anew if it is open. */
 export function go(target = location.hash) {
-  if (target === location.hash) dispatchEvent(new Event('hashchange'));
+  if (target === location.hash) dispatchEvent(new Event('redraw'));
   else location.hash = target;
 }
 
@@ -135,75 +146,18 @@ export function download(blob, name) {
   URL.revokeObjectURL(url);
 }
 
-/** Reports the result of an action, also to screen readers. */
-export function announce(text) {
-  const message = h('p', text);
-  fill(document.getElementById('announcement'), message);
-  setTimeout(() => message.remove(), 6000);
+/**
+ * Reports the result of an action, also to screen readers. A report with a button stays until the user leaves the view.
+ * @param {string} text
+ * @param {HTMLElement} [offer]
+ */
+export function announce(text, offer) {
+  const dismiss = button('×', () => keepingFocus(message, () => message.remove()), { kind: 'quiet', label: 'Dismiss' });
+  const message = h('p', h('span', text), offer && [offer, dismiss]);
+  const reports = document.getElementById('announcement');
+  reports.prepend(message);
+  reports.scrollTop = 0;
+  if (!offer) setTimeout(() => message.remove(), 6000);
 }
 
-/**
- * Opens a modal form. It stays open if `submit` throws an error, which it shows, or returns false. While
- * `objection` returns a text, Escape shows that instead of closing, and the browser asks before leaving the page.
- */
-export function dialog({ heading, content, action, kind = 'primary', disabled = false, submit, objection = () => '' }) {
-  const errors = h('div');
-  // The second half of a double click must not confirm a question that the first half has raised.
-  const onclick = event => event.detail > 1 && event.preventDefault();
-  const confirm = h(`button.${kind}`, { disabled, onclick }, action);
-  const cancel = button('Cancel', () => element.close());
-  async function run() {
-    // A disabled button would lose the focus.
-    if (confirm.ariaDisabled) return;
-    confirm.ariaDisabled = 'true';
-    fill(errors);
-    try {
-      if ((await submit(confirm)) !== false) element.close();
-      fill(errors);
-    } catch (error) {
-      fill(errors, problem(error)).scrollIntoView({ block: 'nearest' });
-    }
-    confirm.ariaDisabled = null;
-  }
-  const body = form(run, h('h2', heading), content, errors, h('div.actions', cancel, confirm));
-  function object(event) {
-    const text = objection();
-    if (!text || (event.type === 'keydown' && !element.isConnected)) return;
-    event.preventDefault();
-    fill(errors, h('div.notice.warn', { role: 'alert' }, text)).scrollIntoView({ block: 'nearest' });
-  }
-  const open = new AbortController();
-  // Browsers let a page refuse only the first of several `cancel` events.
-  addEventListener('keydown', event => event.key === 'Escape' && object(event), { signal: open.signal });
-  addEventListener('beforeunload', object, { signal: open.signal });
-  function onclose() {
-    open.abort();
-    element.remove();
-  }
-  const element = h('dialog', { 'aria-label': heading, oncancel: object, onclose }, body);
-  document.body.append(element);
-  element.showModal();
-  return { confirm, cancel, element };
-}
-
-/**
- * Takes the view and the open dialogs off the page. `restore` brings them back as they were. After `discard`, no dialog
- * objects to leaving the page.
- */
-export function putAside() {
-  const main = document.querySelector('main');
-  const [view, dialogs] = [[...main.childNodes], [...document.querySelectorAll('dialog[open]')]];
-  fill(main);
-  fill(document.getElementById('announcement'));
-  for (const element of dialogs) element.remove();
-  function restore() {
-    fill(main, view);
-    for (const element of dialogs.filter(each => each.open)) {
-      element.open = false;
-      document.body.append(element);
-      element.showModal();
-    }
-  }
-  const discard = () => dialogs.forEach(element => element.dispatchEvent(new Event('close')));
-  return { hasDialogs: dialogs.length > 0, restore, discard };
-}
+export const clearAnnouncements = () => fill(document.getElementById('announcement'));

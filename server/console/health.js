@@ -119,9 +119,7 @@ function* memberWarnings(member, reported, nowSeconds) {
 /** All warnings of a cluster. `kind` is `bad`, `warn` or `info`. */
 export function* warnings({ self, members, leader, timeMs }) {
   const { voters, reachable, spare } = quorum(members);
-  if (!members.some(member => member.id === self.id)) {
-    yield warning('bad', `${self.id} is not a member: ${self.not_ready_because}`, 'Check it with', 'kvctl status');
-  } else if (spare < 0) {
+  if (spare < 0) {
     yield warning('bad', `No majority: ${self.id} reaches ${reachable} of ${count(voters, 'voter')}`,
       'Start the missing nodes or repair the network. Only if they are lost permanently, copy a surviving ' +
       'data directory and run', 'raftkv recover --data-dir DIR --new-cluster');

@@ -1,13 +1,14 @@
 // Polls the state of the cluster for all views, and keeps the recent traffic for charts.
 
-import { get, poll } from './api.js';
+import { get } from './api.js';
 import { Metrics, traffic } from './metrics.js';
+import { poll } from './poll.js';
 
 export const CHART_SECONDS = 120;
 
 const changes = new EventTarget();
 
-/** The last known state. `error` is set while the node of this page does not answer. */
+/** The last known state. `error` is set while the node of this page does not answer, or is no member. */
 export const cluster = { self: null, members: [], leader: null, timeMs: 0, traffic: [], error: null };
 
 /** Calls `listener` after each poll, and at once if a state is known. */
@@ -20,7 +21,8 @@ export function onCluster(signal, listener) {
 function lag(member, leader) {
   if (member === leader) return 0;
   const stored = leader?.metrics.get(`follower_match_index{member="${member.id}"}`);
-  if (Number.isFinite(stored)) return Math.max(0, leader.metrics.get('commit_index') - stored);
+  // A new leader reports 0 until the member has answered it.
+  if (stored > 0) return Math.max(0, leader.metrics.get('commit_index') - stored);
   return Math.max(0, leader?.status.commit_index - member.status?.applied_index);
 }
 
@@ -43,11 +45,16 @@ function record(survey) {
     .filter(({ timeMs }) => timeMs <= survey.time_ms && survey.time_ms - timeMs < CHART_SECONDS * 1000);
 }
 
-export async function refreshCluster() {
+async function refreshCluster() {
   try {
     const [self, survey] = await Promise.all([get('status'), get('v1/cluster')]);
+    cluster.self = self;
+    // A removed node knows no members. The last known ones are where the user can continue.
+    if (!survey.members.some(({ id }) => id === self.id)) {
+      throw new Error(`${self.id} is not a member: ${self.not_ready_because}`);
+    }
     record(survey);
-    Object.assign(cluster, { self, error: null });
+    cluster.error = null;
   } catch (error) {
     cluster.error = error;
   }

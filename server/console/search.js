@@ -1,9 +1,9 @@
 // @ts-check
 // Finds the keys that contain a word. The store has no index for that, so the page reads their names.
 
-import { ranges } from './account.js';
+import { readableSpans } from './account.js';
 import { collect } from './api.js';
-import { field, showKey } from './bytes.js';
+import { field, readable } from './bytes.js';
 
 const KEYS_PER_REQUEST = 5000;
 /** Requests after which the user decides whether the search goes on. */
@@ -18,19 +18,17 @@ const REQUESTS = 40;
  * @param {AbortSignal} signal
  */
 export async function keysWith(word, start, limit, signal) {
-  const wanted = showKey(word).toLowerCase();
+  const wanted = readable(word).toLowerCase();
   const entries = [];
   let requests = 0;
-  /** @type {{ from: string, to: ?string }[]} */
-  const readable = ranges('read');
-  for (const { from, to } of readable.sort((a, b) => (a.from < b.from ? -1 : 1))) {
+  for (const { from, to } of readableSpans('')) {
     if (start < from) start = from;
     while (to === null || start < to) {
       if (signal.aborted || requests++ === REQUESTS) return { entries, next: start };
       const { kvs, cursor } = await collect('v1/kv', 'kvs', { from: start, to, limit: KEYS_PER_REQUEST, keys_only: true });
       for (const record of kvs) {
         const path = field(record, 'key') ?? '';
-        if (showKey(path).toLowerCase().includes(wanted) && entries.push({ path }) > limit) {
+        if (readable(path).toLowerCase().includes(wanted) && entries.push({ path }) > limit) {
           return { entries: entries.slice(0, limit), next: path };
         }
         start = `${path}\0`;

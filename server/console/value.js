@@ -8,8 +8,10 @@ import { count, size } from './format.js';
 // Limits of the displayed part. The layout of a whole value of 2 MiB would take seconds.
 const MAX_SHOWN_BYTES = 64 * 1024;
 const MAX_DIFF_LINES = 200;
-const MAX_LINE_BYTES = 2000;
 const MAX_INDENT = 16;
+
+/** A part of a long line. It does not end within a character of UTF-8. */
+const LINE_PIECE = /.{1,500}[\x80-\xbf]{0,3}/gs;
 
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/gs;
 
@@ -120,12 +122,23 @@ export function diffView(before, after) {
   return moreButton(`Compare ${size(largest)}`, async () => comparison(before, after));
 }
 
+/** Splits a long line, so that a change in it is shown with only its surroundings. A line feed marks a split. */
+function pieces(line) {
+  const parts = line.match(LINE_PIECE) ?? [''];
+  return parts.map((part, at) => (at < parts.length - 1 ? `${part}\n` : part));
+}
+
+function linePages(lines) {
+  const tags = { removed: 'del', added: 'ins', same: 'span', skipped: 'span.hint' };
+  const rest = lines.slice(MAX_DIFF_LINES);
+  return [
+    h('pre.diff', lines.slice(0, MAX_DIFF_LINES).map(({ kind, text }) =>
+      h(tags[kind], kind === 'skipped' ? text : readable(text).replace(/\n$/, '…')))),
+    rest.length > 0 && moreButton(`and ${count(rest.length, 'more line')}`, async () => linePages(rest)),
+  ];
+}
+
 function comparison(before, after) {
   const split = splitter([before, after].filter(bytes => bytes !== null));
-  const lines = diffLines(...[before, after].map(bytes => (bytes === null ? [] : split(bytes))));
-  const tags = { removed: 'del', added: 'ins', same: 'span', skipped: 'span.hint' };
-  return h('pre.diff',
-    lines.slice(0, MAX_DIFF_LINES).map(({ kind, text }) =>
-      h(tags[kind], kind === 'skipped' ? text : excerpt(text, MAX_LINE_BYTES))),
-    lines.length > MAX_DIFF_LINES && h('span.hint', `and ${count(lines.length - MAX_DIFF_LINES, 'more line')}`));
+  return linePages(diffLines(...[before, after].map(bytes => (bytes === null ? [] : split(bytes).flatMap(pieces)))));
 }

@@ -106,7 +106,7 @@ export default () => {
 
     await ui.visit('keys?key=secret');
     await ui.sees(/alice/i, ui.role('region', 'Selected key').getByRole('alert'));
-    await ui.lists('.tree li a', ['app/', 'range-a', 'single']);
+    await ui.lists('.tree li a', ['app/', 'range-b', 'single']);
     for (const key of ['single', 'range-b']) {
       await ui.visit(`keys?key=${key}`);
       await ui.sees(`${key} Edit Delete`, ui.role('region', 'Selected key'));

@@ -42,6 +42,22 @@ class Console {
     await eventually(async () => assert.deepEqual(await this.dialog.allInnerTexts(), []));
   }
 
+  async signIn(user, password = user) {
+    await this.type('User', user);
+    await this.page.getByLabel('Password or token').fill(password);
+    await this.confirm('Sign in');
+  }
+
+  /** Presses the browser's Back, and waits until the page has returned to its address. */
+  goBackInVain() {
+    return this.page.evaluate(async () => {
+      const address = location.href;
+      history.back();
+      await new Promise(resolve => addEventListener('hashchange', resolve, { once: true }));
+      if (location.href !== address) throw new Error(`the page has gone to ${location.href}`);
+    });
+  }
+
   /** Waits for a text or pattern. Any white space counts as one space. */
   sees(expected, within = this.page.locator('body')) {
     return eventually(async () => {
@@ -83,6 +99,7 @@ export async function open(test, node, view, options) {
   const page = await browser.newPage(options);
   const ui = new Console(page, node);
   test?.after(async () => {
+    await page.unrouteAll({ behavior: 'ignoreErrors' });
     await page.close();
     assert.deepEqual(ui.faults, []);
   });

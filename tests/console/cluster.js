@@ -5,15 +5,7 @@ import { statfsSync } from 'node:fs';
 import { it } from 'node:test';
 
 import { open } from './browser.js';
-import { Node, directory, eventually, sharedNode, startNodes } from './servers.js';
-
-/** Three nodes, the leader first. */
-async function startCluster(test) {
-  const nodes = await startNodes(3);
-  test.after(() => Promise.all(nodes.map(node => node.kill())));
-  const { leader } = await nodes[0].call('GET', '/status');
-  return nodes.sort((a, b) => (b.id === leader) - (a.id === leader));
-}
+import { Node, directory, eventually, sharedNode, startCluster, startNodes } from './servers.js';
 
 export default () => {
   it('a follower shows the traffic of all nodes, a dead leader and a lost majority', async test => {
@@ -42,8 +34,11 @@ export default () => {
     await ui.sees('would have no majority');
     assert.ok(await ui.role('button', 'Remove').isDisabled());
     await third.kill();
+    await ui.sees('Reachable voters 1 1', ui.dialog);
     await ui.visit('cluster');
     await ui.sees(/No majority.*raftkv recover/);
+    await own.kill();
+    await ui.sees('– unknown', ui.role('region', 'Reachable voters'));
   });
 
   it('the page survives the death of its own node and misses no change', async test => {
@@ -55,9 +50,11 @@ export default () => {
     await ui.fitsPhone();
     await own.kill();
     await ui.sees(new RegExp(`${own.id} does not answer.*reconnecting`));
-    assert.equal(await ui.role('link', leader.id).getAttribute('href'), `${leader.url}/ui/#/live?prefix=a/`);
     await leader.set('b/other', '');
     await leader.set('a/during', '');
+    const [url, view] = (await ui.role('link', leader.id).getAttribute('href')).split('/ui/#/');
+    assert.equal(url, leader.url);
+    await (await open(test, leader, view)).lists('td a', ['a/during']);
     await own.start().ready();
     await leader.set('a/after', '');
     await ui.lists('td a', ['a/after', 'a/during', 'a/before']);
@@ -104,6 +101,12 @@ export default () => {
     await ui.sees('Voters 4 3');
     await ui.confirm('Remove');
     assert.equal((await own.call('GET', '/v1/members')).members.length, 3);
+
+    await ui.click(`Remove: ${own.id}`);
+    await ui.confirm('Remove');
+    await ui.sees(/is not a member.*Continue on another node: node\d node\d$/, ui.page.locator('#connection'));
+    await ui.follow('Cluster');
+    await ui.sees('– unknown', ui.role('region', 'Reachable voters'));
   });
 
   it('a full disk causes a warning', async test => {
@@ -140,16 +143,19 @@ export default () => {
     const node = await sharedNode();
     const status = await node.call('GET', '/status');
     const json = { ...status, cluster_version: 1, highest_cluster_version: 2, warnings: ['line 3 is doubtful'] };
-    json.preferred_leaders = ['node1'];
+    Object.assign(json, { preferred_leaders: ['node1'], history_seconds: 3480 });
     const ui = await open(test, node, 'cluster');
     await ui.page.route('**/status', route => route.fulfill({ json }));
     await ui.sees('Cluster version 1 Highest cluster version 2 Preferred leaders node1');
     await ui.sees(/kvctl cluster-version raise.*node1: line 3 is doubtful/, ui.role('status', 'Warnings'));
+    await ui.sees('History reaches back 58 min');
     json.cluster_version = 2;
     await ui.sees('Cluster version 2');
     assert.doesNotMatch(await ui.role('status', 'Warnings').innerText(), /raise/);
     await ui.page.getByText('Full status of this node').click();
     await ui.sees('"preferred_leaders"');
+    await ui.follow('Changes');
+    await ui.sees('The history reaches back 58 min');
   });
 
   it('repairs are shown while they run, after they have stopped, and for a day after their end', async test => {

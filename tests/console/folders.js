@@ -42,7 +42,7 @@ export default () => {
     assert.match(download.suggestedFilename(), /^folder-\d+\.jsonl$/);
 
     await ui.click('Delete folder');
-    await ui.sees('This deletes 6 keys with 1.7 MiB');
+    await ui.sees(/This deletes 6 keys with 1.7 MiB.*cannot be undone completely.*keys with a lease/);
     await ui.isAccessible();
     await node.set('folder/late', '');
     await ui.click('Delete 6 keys');

@@ -32,7 +32,7 @@ export default () => {
     await ui.lists('article:nth-child(2) :is(del, ins)',
       ['  "first": 11,', '  "first": 12,', '  "last": -11', '  "last": -12']);
     await ui.click(`Undo revision ${revision}`);
-    await ui.sees('This restores 1 key, deletes 0 keys');
+    await ui.sees('This restores 1 key and deletes 0 keys');
     await ui.sees(/\d\d:\d\d:\d\d UTC/);
     assert.equal(await node.value('past'), undefined);
     await ui.confirm('Apply');
@@ -49,7 +49,7 @@ export default () => {
     const since = await node.set('undo/contested', 'old');
     for (const key of ['undo/changed', 'undo/contested', 'outside']) await node.set(key, 'new');
     await node.setAll(1500, at => `undo/new/${at}`);
-    const ui = await open(test, node, 'changes?prefix=undo/');
+    const ui = await open(test, node, 'changes?prefix=undo/&since=10m');
     await ui.sees(/oldest revision, 1\. The store was empty then, so an undo deletes.*undo\/changed created/);
     await ui.type(/Since/, String(since));
     await ui.click('Compare');
@@ -58,18 +58,20 @@ export default () => {
     await ui.click('More keys');
     await ui.page.locator('article').nth(49).waitFor();
     await ui.click('Undo all');
-    await ui.sees('This restores 2 keys, deletes 1,500 keys');
+    await ui.sees('This restores 2 keys and deletes 1,500 keys');
     await ui.lists('dialog .danger', ['Apply']);
     await ui.fitsPhone();
     await node.set('undo/contested', 'newest');
     await ui.click('Apply');
-    await ui.sees(/Restored 1 key, deleted 1,500 keys and skipped 1 key.*undo\/contested skip: changed meanwhile/);
+    await ui.sees(/Restored 1 key and deleted 1,500 keys. 1 key could not be put back.*undo\/contested skip: changed meanwhile/, ui.dialog);
     const { kvs } = await node.call('GET', '/v1/kv?prefix=');
     assert.deepEqual(kvs.map(({ key, value }) => `${key}=${value}`),
       ['outside=new', 'undo/changed=old', 'undo/contested=newest']);
-    await ui.click('Take back');
+    await ui.page.keyboard.press('Escape');
+    await ui.lists('article a', ['undo/contested']);
+    await ui.click(/^Take back/);
     await ui.sees('This restores 1,501 keys');
-    await ui.click('Apply');
+    await ui.confirm('Apply');
     await ui.sees('Restored 1,501 keys');
     assert.equal(await node.value('undo/changed'), 'new');
   });
@@ -77,30 +79,43 @@ export default () => {
   it('changes start at the oldest revision, and a stopped undo continues without history', async test => {
     const [node] = await startNodes(1);
     const compact = async () => node.call('POST', '/v3/kv/compaction', { revision: await node.set('mark', '') });
-    await node.setAll(1001, at => `key/${at}`, 'old');
+    await node.setLarge('key/');
     await compact();
     await node.call('DELETE', '/v1/kv?prefix=key/');
-    const ui = await open(test, node, 'changes');
-    await ui.sees(/History does not reach back 10m.*oldest revision, 4.*key\/0 deleted/);
+    const ui = await open(test, node, 'changes?since=10m');
+    await ui.sees(/The history is too short for this time.*oldest revision, 22.*key\/0 deleted/);
     await ui.click('Undo all');
-    await ui.sees(/all keys of the store.*This restores 1,001 keys/);
+    await ui.sees(/all keys of the store.*This restores 20 keys/);
     await ui.page.route('**/v1/undo', route => route[route.request().postDataJSON().cursor ? 'abort' : 'continue']());
     await ui.click('Apply');
-    await ui.sees('Stopped after restoring 1,000 keys');
+    await ui.sees(/Stopped after restoring \d+ keys/);
     await ui.page.unroute('**/v1/undo');
     await compact();
     await ui.click('Continue');
-    await ui.sees('Restored 1,001 keys');
-    assert.equal(await node.value('key/999'), 'old');
+    await ui.sees('Restored 20 keys');
+    assert.equal((await node.value('key/9')).length, 600_000);
   });
 
-  it('a failed read shows its cause and can be repeated', async test => {
+  it('a failed read shows its cause and is repeated', async test => {
     const [node] = await startNodes(1);
     const ui = await open(test, node, 'changes?since=2');
     await ui.sees(/revision 2/i, ui.page.locator('main').getByRole('alert'));
     for (const value of ['old', 'new']) await node.set('key', value);
-    await ui.click('Try again');
     await ui.lists('del, ins', ['old', 'new']);
+  });
+
+  it('a comparison starts at a time as the console prints it', async test => {
+    const node = await sharedNode();
+    const revision = await node.set('printed/key', 'v');
+    const ui = await open(test, node, 'changes?prefix=printed/');
+    const [time] = (await ui.role('article', `Revision ${revision}`).innerText()).match(/\S+ \S+ UTC/);
+    await ui.follow('Compare');
+    await ui.type(/Since/, 'yesterday');
+    await ui.click('Compare');
+    await ui.sees('Enter a duration such as 10m, a time in UTC');
+    await ui.type(/Since/, time);
+    await ui.click('Compare');
+    await ui.sees(/From revision.*printed\/key created/);
   });
 
   it('live changes can be paused, and their list is limited', async test => {

@@ -15,6 +15,7 @@ export default () => {
     await node.setAll(100_000, at => `many/${name(at)}`);
     await node.set('many0', '');
     const ui = await open(test, node, 'cluster');
+    await ui.sees('healthy');
     const listings = [];
     ui.page.on('request', request => request.url().includes('/v1/kv') && listings.push(request.url()));
     await ui.follow('Keys');
@@ -37,7 +38,7 @@ export default () => {
     const [node] = await startNodes(1);
     const name = at => `filler/${String(at).padStart(5, '0')}`;
     await node.setAll(6000, name);
-    for (const key of ['app/Größe/max', 'größen', 'z/y/größe']) await node.set(key, key);
+    for (const key of ['app/Größe/max', 'größen', 'z/y/größe', 'two words']) await node.set(key, key);
     const ui = await open(test, node, 'keys');
     await ui.type('Prefix or word', 'RÖßE');
     await ui.click('Search');
@@ -51,6 +52,9 @@ export default () => {
     await ui.click('Find anywhere in keys');
     await ui.follow('Next page');
     await ui.lists('.tree li a', Array.from({ length: 100 }, (_, at) => name(100 + at)));
+    await ui.type('Prefix or word', ' word');
+    await ui.click('Search');
+    await ui.lists('.tree li a', ['two words']);
     await ui.type('Prefix or word', 'absent');
     await ui.click('Search');
     await ui.sees('No key contains this text');
@@ -92,6 +96,7 @@ export default () => {
     assert.equal(await node.value('edit/é'), 'a\r\n');
 
     await ui.click('Delete');
+    await ui.sees('This cannot be undone, because the key has a lease');
     await ui.confirm('Delete');
     await ui.sees('This key does not exist');
     assert.equal(await node.value('edit/é'), undefined);
@@ -166,7 +171,7 @@ export default () => {
     await ui.click('Edit');
     await ui.type('Value', 'new');
     for (let times = 0; times < 3; times++) await ui.page.keyboard.press('Escape');
-    await ui.sees('The value is not saved');
+    await ui.sees('Your input is not saved');
     await ui.confirm('Save');
     assert.equal(await node.value('escape'), 'new');
   });
@@ -230,7 +235,7 @@ export default () => {
     const ui = await open(test, node, 'keys?prefix=odd/');
     await ui.lists('.tree li a', [...keys.keys()]);
     for (const [shown, key] of keys) {
-      await ui.follow(shown);
+      await ui.role('list', 'Keys').getByRole('link', { name: shown, exact: true }).click();
       await ui.click('Edit');
       await ui.type('Value', 'new');
       await ui.confirm('Save');
@@ -252,7 +257,8 @@ export default () => {
     const [download] = await Promise.all([ui.page.waitForEvent('download'), ui.click('Download')]);
     assert.ok(readFileSync(await download.path()).equals(value));
     await ui.click('Compare 2 MiB');
-    await ui.sees('and 130,872 more lines');
+    await ui.click('and 130,872 more lines');
+    await ui.sees('and 130,672 more lines');
   });
 
   it('the keyboard is enough, in both themes and on a narrow screen', async test => {

@@ -16,11 +16,14 @@ await ui.page.screenshot({ path: 'docs/applications/console.png' });
 
 // The README has half a line for its picture, so the window is small.
 const frame = 'body::after { content: ""; position: fixed; inset: 0; border: 2px solid var(--line); }';
-const since = await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 5000 }));
-await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 50 }));
+await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 5000 }));
+await node.setAll(12, at => `shop/prices/${at + 1}`);
+const mistake = await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 50 }));
+await node.call('DELETE', '/v1/kv?prefix=shop/prices/');
 for (const colorScheme of ['light', 'dark']) {
-  const options = { viewport: { width: 700, height: 445 }, colorScheme, bypassCSP: true };
-  const changes = await open(null, node, `changes?prefix=shop/&since=${since}`, options);
+  const options = { viewport: { width: 700, height: 505 }, colorScheme, bypassCSP: true };
+  const changes = await open(null, node, 'changes?prefix=shop/', options);
+  await changes.click(`Revision ${mistake}`);
   await changes.sees(/healthy.*Undo.*5000/);
   await changes.page.screenshot({ path: `docs/images/undo-${colorScheme}.png`, style: frame });
 }

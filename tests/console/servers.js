@@ -87,9 +87,32 @@ export class Node {
     }
   }
 
+  /** Sets 20 keys that do not fit into one transaction. */
+  async setLarge(prefix) {
+    for (let at = 0; at < 20; at++) await this.set(`${prefix}${at}`, 'v'.repeat(600_000));
+  }
+
   async value(key) {
     const encoded = Buffer.from(key).toString('hex').replace(/../g, '%$&');
     return (await this.call('GET', `/get?key=${encoded}`)).value;
+  }
+
+  /** Gives the role `app` a permission for the keys from `from` to `to`, or for one key. */
+  grant(permType, from, to = '') {
+    return this.call('POST', '/v3/auth/role/grant', { name: 'app', perm: { permType, key: btoa(from), range_end: btoa(to) } });
+  }
+
+  /** Enables the users root and alice, whose passwords are their names. Alice has the role `app`, and calls are root's. */
+  async secure() {
+    const auth = (path, body = {}) => this.call('POST', `/v3/auth/${path}`, body);
+    await auth('role/add', { name: 'app' });
+    for (const [user, role] of [['root', 'root'], ['alice', 'app']]) {
+      await auth('user/add', { name: user, password: user });
+      await auth('user/grant', { user, role });
+    }
+    await auth('enable');
+    const { token } = await auth('authenticate', { name: 'root', password: 'root' });
+    this.headers = { Authorization: `Bearer ${token}` };
   }
 
   /** Joins the queue of a lock. Returns the lease. */
@@ -105,6 +128,14 @@ export async function startNodes(count, flags = []) {
   const peers = count > 1 ? ['--peers', nodes.map(node => `${node.id}=${node.address}`).join()] : [];
   await Promise.all(nodes.map(node => node.start([...peers, ...flags]).ready()));
   return nodes;
+}
+
+/** Three nodes that end with the test, the leader first. */
+export async function startCluster(test) {
+  const nodes = await startNodes(3);
+  test.after(() => Promise.all(nodes.map(node => node.kill())));
+  const { leader } = await nodes[0].call('GET', '/status');
+  return nodes.sort((a, b) => (b.id === leader) - (a.id === leader));
 }
 
 let shared;

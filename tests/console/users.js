@@ -28,17 +28,9 @@ const isValid = async (node, token) =>
 /** Starts a node with the users root and alice, whose passwords are their names. Its calls have a token of root. */
 async function securedNode() {
   const [node] = await startNodes(1);
-  /** @type {(path: string, body?: object) => Promise<unknown>} */
-  const auth = (path, body = {}) => node.call('POST', `/v3/auth/${path}`, body);
-  await auth('role/add', { name: 'app' });
-  await auth('role/grant', { name: 'app', perm: { permType: 'READWRITE', key: btoa('app/'), range_end: btoa('app0') } });
-  await auth('role/grant', { name: 'app', perm: { permType: 'WRITE', key: btoa('drop') } });
-  for (const [user, role] of [['root', 'root'], ['alice', 'app']]) {
-    await auth('user/add', { name: user, password: user });
-    await auth('user/grant', { user, role });
-  }
-  await auth('enable');
-  node.headers = { Authorization: `Bearer ${await logIn(node, 'root', 'root')}` };
+  await node.secure();
+  await node.grant('READWRITE', 'app/', 'app0');
+  await node.grant('WRITE', 'drop');
   return node;
 }
 
@@ -49,9 +41,7 @@ async function securedNode() {
  */
 async function signedIn(test, node, user) {
   const ui = await open(test, node, 'users');
-  await ui.type('User', user);
-  await ui.page.getByLabel('Password or token').fill(user);
-  await ui.confirm('Sign in');
+  await ui.signIn(user);
   /** @type {(password: string, again?: string) => Promise<void>} */
   const enterNew = async (password, again = password) => {
     await ui.page.getByLabel('New password').fill(password);
@@ -75,6 +65,8 @@ export default () => {
     await ui.isStopped('Add', 'The two passwords differ');
     await ui.enterNew('one');
     await ui.isStopped('Add', 'User name already exists');
+    await ui.type('Name', ' ');
+    await ui.isStopped('Add', 'begins or ends with a space');
     await ui.type('Name', MARKUP);
     await ui.choose('Login', 'Only tokens or a certificate');
     await ui.choose('Role', 'app');
@@ -96,6 +88,7 @@ export default () => {
     await ui.click(`Delete: ${MARKUP}`);
     await ui.confirm('Delete');
     await ui.lists('td strong', ['alice', 'root']);
+    assert.notEqual(await ui.page.evaluate(() => document.activeElement.localName), 'body');
 
     await ui.click('Set password: root');
     await ui.enterNew('changed');
@@ -114,13 +107,13 @@ export default () => {
     const secret = await ui.dialog.locator('.command').innerText();
     await ui.page.keyboard.press('Escape');
     await ui.sees('cannot be shown again', ui.dialog);
+    await ui.goBackInVain();
     await ui.confirm('Done');
     await ui.sees(/onerror=alert\(1\)> root \S+ \S+ UTC \S+ \S+ UTC/);
     const kept = await ui.page.evaluate(() => document.body.innerHTML + JSON.stringify([sessionStorage, localStorage]));
     assert.ok((await isValid(node, secret)) && !kept.includes(secret));
     await ui.fitsPhone();
 
-    // The page learns of these changes only when it checks for a lockout.
     await node.call('POST', '/v3/auth/user/grant', { user: 'alice', role: 'root' });
     await node.call('POST', '/v1/users/password', { user: 'root', password: null });
     await ui.page.evaluate(token => sessionStorage.setItem('raftkv-token', token), secret);
@@ -157,6 +150,7 @@ export default () => {
       ['A prefix', 'Prefix', 'a/,b/', 'a comma separates nothing'],
       ['A prefix', 'Prefix', 'team1', 'also permits keys such as team12/secret. For only the folder, enter team1/.'],
       ['A prefix', 'Prefix', 'café', 'also permits keys such as café2/secret'],
+      ['A prefix', 'Prefix', 'team/ ', '"team/\\x20" begins or ends with a space'],
       ['One key', 'Key', 'app/', 'the keys below it need a prefix'],
     ]) {
       await ui.choose('Keys', form);

@@ -35,14 +35,19 @@ function chart(figure, format, least) {
 const tile = (name, value, detail, picture) =>
   h('section.card.tile', { 'aria-label': name }, h('h2', name), h('strong', value), h('p.hint', detail), picture);
 
-function tiles() {
-  const now = cluster.traffic.at(-1) ?? {};
+function votersTile() {
+  if (cluster.error) return tile('Reachable voters', '–', 'unknown');
   const { voters, reachable, spare } = quorum(cluster.members);
   const votes = cluster.members.filter(member => member.voter).map(member => h(member.status ? 'i.good' : 'i.bad'));
-  const median = seconds => (seconds >= 0 ? `median ${duration(seconds)}` : 'no requests');
+  return tile('Reachable voters', `${reachable} of ${voters}`,
+    spare < 0 ? 'no majority' : `tolerates ${count(spare, 'failure')}`, h('div.votes', votes));
+}
+
+function tiles() {
+  const now = (!cluster.error && cluster.traffic.at(-1)) || {};
+  const median = seconds => (seconds >= 0 ? `median ${duration(seconds)}` : cluster.error ? 'unknown' : 'no requests');
   return h('div.tiles',
-    tile('Reachable voters', `${reachable} of ${voters}`,
-      spare < 0 ? 'no majority' : `tolerates ${count(spare, 'failure')}`, h('div.votes', votes)),
+    votersTile(),
     tile('Requests per second', number(now.requests), `${number(now.failures)} failed`, chart('requests', number, 1)),
     tile('Write latency, p99', duration(now.write99), median(now.write50), chart('write99', duration, 0.001)),
     tile('Read latency, p99', duration(now.read99), median(now.read50), chart('read99', duration, 0.001)));
@@ -80,6 +85,7 @@ function storeFacts() {
   const lag = archiveLag(members);
   return facts({
     Revision: self.revision,
+    'History reaches back': duration(self.history_seconds),
     'History since revision': leader?.metrics.get('oldest_revision') || '–',
     Term: self.term,
     Leases: number(leader?.metrics.get('leases')),
@@ -101,7 +107,7 @@ export function clusterView(_, signal) {
   onCluster(signal, () => {
     if (!cluster.self) return;
     if (details.open || !status.textContent) status.textContent = JSON.stringify(cluster.self, null, 2);
-    update(notices, [...warnings(cluster)].map(warning =>
+    update(notices, [...(cluster.error ? [] : warnings(cluster))].map(warning =>
       h(`div.notice.${warning.kind}`, h('strong', prose(warning.text)),
         h('p', warning.advice, ' ', command(warning.command)))));
     update(content, tiles(), h('div.card', memberTable()), h('div.card.padded', storeFacts()));

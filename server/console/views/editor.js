@@ -2,8 +2,11 @@
 
 import { readKey, send } from '../api.js';
 import { folderOf, fromHex, fromText, hasCrlf, isText, parseKey, showKey, toHex, toQuery, toText } from '../bytes.js';
-import { announce, dialog, fill, go, h, href, input, keyText, labelled, problem, select } from '../dom.js';
+import { dialog } from '../dialog.js';
+import { announce, fill, go, h, href, input, keyText, labelled, problem, select } from '../dom.js';
+import { duration } from '../format.js';
 import { diffView, isDocument, isJson, jsonErrorAt } from '../value.js';
+import { offerUndo } from './undo.js';
 
 /** A text area has only line feeds, so it cannot keep a lone carriage return or mixed line ends. */
 const isEditable = bytes => (bytes.includes('\r') ? hasCrlf(bytes) : isText(bytes));
@@ -44,11 +47,8 @@ function valueControl(initial) {
     throw new Error(`The value is not valid JSON at line ${lines.length}, column ${[...lines.at(-1)].length + 1}. ` +
       'Correct it, or choose the format Text.');
   }
-  let isEdited = false;
-  for (const control of [area, lineEnds]) control.addEventListener('input', () => (isEdited = true));
-  const objection = () => isEdited && 'The value is not saved. To discard it, press Cancel.';
   const field = h('label.field.editor', h('span', 'Value'), area);
-  return { area: [field, errors], format: [labelled('Format', format), lineEndsField], read, objection };
+  return { area: [field, errors], format: [labelled('Format', format), lineEndsField], read };
 }
 
 function lifetimeControl(choices) {
@@ -71,12 +71,19 @@ function lifetimeControl(choices) {
   return { fields: [labelled('Lifetime', kind), detail], read, demand };
 }
 
+/** An undo skips keys with a lease, so none is offered for them. */
+function report(change, revision, lease) {
+  const text = `${change} at revision ${revision}.`;
+  if (lease) announce(text);
+  else offerUndo(text, revision);
+}
+
 /** Sets a key if it is still as in `seen`, a record or null. Returns false otherwise. */
-async function save(key, seen, value, lifetime) {
+async function save(key, seen, { value, lifetime, once }) {
   const body = { key_base64: btoa(key), value_base64: btoa(value), if_revision: seen?.mod_revision ?? 0 };
   try {
-    const { revision } = await send('POST', 'set', { ...body, ...lifetime });
-    announce(`Saved at revision ${revision}.`);
+    const { revision } = await send('POST', 'set', { ...body, ...lifetime }, { once });
+    report(`Saved ${showKey(key)}`, revision, seen?.lease ?? lifetime?.lease);
     return true;
   } catch (error) {
     if (error.code === 'revision_mismatch') return false;
@@ -91,10 +98,9 @@ export function createKey(folder) {
     heading: 'New key',
     content: [labelled('Key', name), value.area, h('div.fields', value.format, lifetime.fields)],
     action: 'Create',
-    objection: value.objection,
-    async submit() {
+    async submit({ once }) {
       const key = parseKey(name.value);
-      if (!(await save(key, null, value.read(), lifetime.read()))) {
+      if (!(await save(key, null, { value: value.read(), lifetime: lifetime.read(), once }))) {
         throw new Error('This key exists already. Choose another name, or edit the key.');
       }
       go(href('keys', { prefix: folderOf(key), key }));
@@ -111,9 +117,8 @@ export function editKey(record) {
     heading: 'Edit key',
     content: [keyText(record.key), value.area, h('div.fields', value.format, lifetime.fields), conflict],
     action: 'Save',
-    objection: value.objection,
-    async submit(confirm) {
-      if (await save(record.key, seen, value.read(), lifetime.read())) return go();
+    async submit({ confirm, once }) {
+      if (await save(record.key, seen, { value: value.read(), lifetime: lifetime.read(), once })) return true;
       seen = await readKey(record.key);
       if (!seen) lifetime.demand();
       const change = seen ? `changed at revision ${seen.mod_revision}` : 'deleted or has expired';
@@ -129,18 +134,20 @@ export function editKey(record) {
   });
 }
 
-export function deleteKey({ key, mod_revision }) {
+export function deleteKey({ key, mod_revision, lease, remaining_seconds: left }) {
+  const limit = lease ? 'This cannot be undone, because the key has a lease.'
+    : left !== undefined && `This can be undone only until the key's time to live ends, in ${duration(left)}.`;
   dialog({
     heading: 'Delete key',
-    content: keyText(key),
+    content: [keyText(key), limit && h('div.notice.warn', limit)],
     action: 'Delete',
     kind: 'danger',
-    async submit() {
-      const { revision } = await send('DELETE', `delete${toQuery({ key, if_revision: mod_revision })}`).catch(error => {
+    async submit({ once }) {
+      const target = `delete${toQuery({ key, if_revision: mod_revision })}`;
+      const { revision } = await send('DELETE', target, undefined, { once }).catch(error => {
         throw error.code === 'revision_mismatch' ? new Error('Not deleted: the key has changed meanwhile.') : error;
       });
-      announce(`Deleted at revision ${revision}.`);
-      go();
+      report(`Deleted ${showKey(key)}`, revision, lease);
     },
   });
 }

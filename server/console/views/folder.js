@@ -2,8 +2,10 @@
 
 import { get, send, usage } from '../api.js';
 import { folderOf, showKey } from '../bytes.js';
-import { announce, command, dialog, download, fill, go, h, href, keyText, load } from '../dom.js';
+import { dialog } from '../dialog.js';
+import { announce, command, download, fill, go, h, href, keyText, load } from '../dom.js';
 import { count, size } from '../format.js';
+import { offerUndo } from './undo.js';
 
 const PAGE_KEYS = 10_000;
 
@@ -16,12 +18,12 @@ function line({ key, key_base64, value, value_base64, remaining_seconds, lease }
 }
 
 /** Reads all pages at one revision. Returns null if the dialog was closed meanwhile. */
-async function readExport(prefix, progress) {
+async function readExport(prefix, progress, closed) {
   const parts = [];
   let [keys, page] = [0, {}];
   do {
     page = await get('v1/kv', { prefix, with_ttl: true, limit: PAGE_KEYS, cursor: page.cursor });
-    if (!progress.isConnected) return null;
+    if (closed.aborted) return null;
     const kept = page.kvs.filter(record => record.lease || record.remaining_seconds !== 0);
     parts.push(new Blob(kept.map(line)));
     keys += kept.length;
@@ -34,7 +36,7 @@ async function readExport(prefix, progress) {
 
 export function exportFolder(prefix) {
   const progress = h('p.hint', { role: 'status' });
-  dialog({
+  const { closed } = dialog({
     heading: 'Export folder',
     content: [
       subject(prefix),
@@ -42,8 +44,9 @@ export function exportFolder(prefix) {
       progress,
     ],
     action: 'Export',
+    isCancellable: true,
     async submit() {
-      const result = await readExport(prefix, progress);
+      const result = await readExport(prefix, progress, closed);
       if (!result) return;
       const name = showKey(prefix).match(/[\p{L}\p{N}]+/gu)?.join('-').slice(0, 60) ?? 'raftkv';
       download(result.file, `${name}-${result.revision}.jsonl`);
@@ -55,37 +58,42 @@ export function exportFolder(prefix) {
 export function deleteFolder(prefix) {
   const effect = h('div.stack', { role: 'status' });
   const range = { prefix_base64: btoa(prefix) };
-  const closed = new AbortController();
+  const hasNoLeases = { ...range, lease: null };
+  /** The conditions under which the preview is true. Only the first confirmation needs the number of keys to hold. */
   let compare;
-  /** Counts the keys. The first confirmation holds only while no key is added. */
   async function preview() {
     confirm.disabled = true;
-    const { keys, bytes, revision } = await usage({ prefix, limit: 1 }, closed.signal);
+    const { keys, bytes, revision } = await usage({ prefix, limit: 1 }, closed);
+    const isUndoable = keys === 0 || (await send('POST', 'v1/txn', { compare: [hasNoLeases] })).succeeded;
     const isFirst = !compare;
-    compare = isFirst ? [{ ...range, create_revision: revision + 1, relation: '<' }] : [];
+    compare = [isFirst && { ...range, create_revision: revision + 1, relation: '<' }, isUndoable && hasNoLeases].filter(Boolean);
     confirm.disabled = keys === 0;
     fill(confirm, isFirst ? `Delete ${count(keys, 'key')}` : 'Delete anyway');
     return [
-      !isFirst && h('div.notice.warn', h('strong', 'Not deleted. '), 'Keys were added meanwhile, and more may follow.'),
+      !isFirst && h('div.notice.warn', h('strong', 'Not deleted. '), 'The folder has changed meanwhile, and may change again.'),
       h('p', `This deletes ${count(keys, 'key')} with ${size(bytes)}, also in subfolders.`),
+      !isUndoable && h('div.notice.warn', h('strong', 'This cannot be undone completely. '),
+        'The folder has keys with a lease, such as those of a held lock, and an undo does not bring them back.'),
     ];
   }
-  const { confirm } = dialog({
+  const { confirm, closed } = dialog({
     heading: 'Delete folder',
     content: [subject(prefix), effect],
     action: 'Delete',
     kind: 'danger',
     disabled: true,
-    async submit() {
-      const { succeeded, revision, results } = await send('POST', 'v1/txn', { compare, then: [{ delete: range }] });
+    async submit({ once }) {
+      const { succeeded, revision, results } = await send('POST', 'v1/txn', { compare, then: [{ delete: range }] }, { once });
       if (!succeeded) {
         load(fill(effect), preview);
         return false;
       }
-      announce(`Deleted ${count(results[0].delete.deleted, 'key')} at revision ${revision}.`);
+      const { deleted } = results[0].delete;
+      // A transaction that changes nothing reports the revision of somebody else's change.
+      if (deleted) offerUndo(`Deleted ${count(deleted, 'key')} in ${showKey(prefix)} at revision ${revision}.`, revision);
+      else announce('The folder was already empty.');
       go(href('keys', { prefix: folderOf(prefix.slice(0, -1)) }));
     },
   });
-  effect.closest('dialog').addEventListener('close', () => closed.abort());
   load(effect, preview);
 }

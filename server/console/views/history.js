@@ -15,7 +15,10 @@ export function changeBadge({ deleted, created }) {
   return created ? badge('created', 'good') : badge('changed', 'info');
 }
 
-/** Time, author and lifetime of a change, as far as they are known. */
+/**
+ * Time, author and lifetime of a change, as far as they are known.
+ * @param {{ time?: string, author?: string, lease?: string, remaining_seconds?: number }} change
+ */
 export function origin({ time: at, author, lease, remaining_seconds: left }) {
   const ttl = left !== undefined && `time to live: ${left ? `${duration(left)} left` : 'passed'}`;
   const parts = [at && time(at), author && `by ${showKey(fromText(author))}`, lease && `lease ${lease}`, ttl];
@@ -40,8 +43,14 @@ function action(key, change, previous, { latest, oldest }) {
   const heading = `${text} revision ${change.revision}`;
   const target = isLatest ? previous : change;
   const open = () => undo(heading, { key_base64: btoa(key), to_revision: to, until_revision: latest.revision },
-    target && diffView(field(latest, 'value'), field(target, 'value')));
+    { preview: target && diffView(field(latest, 'value'), field(target, 'value')) });
   return button(text, open, { kind: 'quiet', label: heading });
+}
+
+/** The revision of the latest change of a key, or 0. */
+export async function lastChange(key) {
+  const { changes } = await collect('v1/history', 'changes', { key, keys_only: true, limit: 1 });
+  return changes[0]?.revision ?? 0;
 }
 
 /** A page of changes up to `revision`. `latest` is the first change of the first page. */

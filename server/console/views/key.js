@@ -1,13 +1,14 @@
 // One key: its value, its lifetime and its history. The panel follows the changes of other clients.
 
 import { mayKey } from '../account.js';
-import { get, poll, readKey } from '../api.js';
+import { get, readKey } from '../api.js';
 import { hasCrlf } from '../bytes.js';
-import { button, empty, facts, fill, h, keyText, load, problem, update } from '../dom.js';
+import { button, empty, facts, fill, h, keyText, update } from '../dom.js';
+import { follow, followPages } from '../follow.js';
 import { duration, size } from '../format.js';
 import { valueView } from '../value.js';
 import { deleteKey, editKey } from './editor.js';
-import { historyPage } from './history.js';
+import { historyPage, lastChange } from './history.js';
 import { leaseLink } from './leases.js';
 
 async function expiry(record) {
@@ -18,28 +19,22 @@ async function expiry(record) {
 }
 
 export function keyPanel(key, signal) {
-  const [actions, errors, metadata, past] = [h('div.buttons'), h('div'), h('div'), h('div.stack')];
-  const value = h('div.stack', empty('Loading…'));
+  const [actions, value] = [h('div.buttons'), h('div.stack')];
   const choice = {};
-  let record, isHistoryCurrent;
+  let record, head;
 
   async function reload() {
     record = await readKey(key);
-    update(actions, record && mayKey('write', key) &&
-      [button('Edit', () => editKey(record)), button('Delete', () => deleteKey(record))]);
+    const remove = () => deleteKey({ remaining_seconds: head?.remaining_seconds, ...record });
+    update(actions, record && mayKey('write', key) && [button('Edit', () => editKey(record)), button('Delete', remove)]);
     fill(value, record ? valueView(record.value, choice) : empty('This key does not exist.'));
-    isHistoryCurrent = false;
   }
 
-  async function refresh() {
-    const head = await readKey(key, { keys_only: true, with_ttl: true });
+  /** The value can be large, so it is read again only when it has changed. */
+  async function metadata() {
+    head = await readKey(key, { keys_only: true, with_ttl: true });
     if (record === undefined || head?.mod_revision !== record?.mod_revision) await reload();
-    // The history of a busy key stands still while the user works in it.
-    if (!isHistoryCurrent && !past.matches(':focus-within')) {
-      isHistoryCurrent = true;
-      load(past, () => historyPage(key));
-    }
-    update(metadata, record && head && facts({
+    return record && head && facts({
       Size: size(record.value.length),
       'Line ends': hasCrlf(record.value) && 'CRLF',
       Revision: record.mod_revision,
@@ -47,16 +42,13 @@ export function keyPanel(key, signal) {
       Version: record.version,
       Expires: await expiry(head),
       Lease: record.lease && leaseLink(record.lease),
-    }));
+    });
   }
 
-  poll(signal, () => refresh().then(() => fill(errors), error => {
-    update(errors, problem(error));
-    if (record === undefined) fill(value);
-  }));
   return [
     h('section.card.padded', { 'aria-label': 'Selected key' },
-      h('div.bar', h('h2', { tabindex: -1 }, keyText(key)), actions), errors, metadata, value),
-    h('section.card.padded', { 'aria-label': 'History' }, h('h2', 'History'), past),
+      h('div.bar', h('h2', { tabindex: -1 }, keyText(key)), actions), follow(signal, metadata), value),
+    h('section.card.padded', { 'aria-label': 'History' },
+      h('h2', 'History'), followPages(signal, () => lastChange(key), () => historyPage(key))),
   ];
 }

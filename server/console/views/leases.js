@@ -1,12 +1,11 @@
 // The list of leases, and one lease with its keys.
 
 import { may, mayKey } from '../account.js';
-import { get, poll, send } from '../api.js';
+import { get, send } from '../api.js';
 import { field, fromText, readable } from '../bytes.js';
-import {
-  announce, button, dialog, empty, facts, fill, form, go, h, href, input, keyLink, labelled, load, problem, table,
-  title, update,
-} from '../dom.js';
+import { dialog } from '../dialog.js';
+import { announce, button, empty, facts, form, go, h, href, input, keyLink, labelled, table, title } from '../dom.js';
+import { follow } from '../follow.js';
 import { count, duration, number } from '../format.js';
 
 const SHOWN_KEYS = 100;
@@ -16,8 +15,8 @@ const path = id => `v1/leases/${encodeURIComponent(id)}`;
 export const leaseLink = id => h('a.mono', { href: href('leases', { id }) }, id);
 
 function revoke(id) {
-  const content = h('div');
-  const { confirm } = dialog({
+  const content = h('div.stack');
+  const { confirm, closed } = dialog({
     heading: `Revoke lease ${id}`,
     content,
     action: 'Revoke',
@@ -29,11 +28,11 @@ function revoke(id) {
       go(href('leases'));
     },
   });
-  load(content, async () => {
+  content.append(...follow(closed, async () => {
     const { key_count } = await get(path(id));
     confirm.disabled = false;
     return h('p', `This deletes its ${count(key_count, 'key')} and releases its locks. It cannot be undone.`);
-  });
+  }));
 }
 
 /**
@@ -52,7 +51,7 @@ function keyList({ keys, key_count }) {
 async function oneLease(wanted) {
   const lease = await get(path(wanted));
   const keys = lease.keys.map(entry => field(entry, 'key'));
-  return [
+  return h('div.card.padded',
     h('div.bar', h('h2', h('span.mono', lease.id)),
       keys.every(key => mayKey('write', key)) && button('Revoke', () => revoke(lease.id))),
     facts({
@@ -60,27 +59,22 @@ async function oneLease(wanted) {
       'Expires in': duration(lease.remaining_seconds),
       Keys: number(lease.key_count),
     }),
-    keyList(lease),
-  ];
+    keyList(lease));
 }
 
-function leaseList(start, signal) {
+async function leaseList(start) {
   if (!may('read', '')) return h('div.card', empty('Enter an id. The list of all leases needs access to all keys.'));
-  const [errors, content] = [h('div'), h('div.stack', empty('Loading…'))];
-  async function refresh() {
-    const { leases, cursor } = await get('v1/leases', { cursor: start, with_keys: true });
-    const rows = leases.map(lease => [
-      leaseLink(lease.id), lease.key_count ? keyList(lease) : '–', duration(lease.remaining_seconds), duration(lease.ttl_seconds),
-    ]);
-    const columns = ['Lease', 'Keys', 'Expires in', 'Time to live'];
-    update(content,
-      h('div.card', rows.length ? table('Leases', columns, rows) : empty('There is no lease.')),
-      h('div.buttons',
-        start && h('a.button', { href: href('leases') }, 'First page'),
-        cursor && h('a.button', { href: href('leases', { cursor }) }, 'Next page')));
-  }
-  poll(signal, () => refresh().then(() => fill(errors), error => update(errors, problem(error))));
-  return [errors, content];
+  const { leases, cursor } = await get('v1/leases', { cursor: start, with_keys: true });
+  const rows = leases.map(lease => [
+    leaseLink(lease.id), lease.key_count ? keyList(lease) : '–', duration(lease.remaining_seconds), duration(lease.ttl_seconds),
+  ]);
+  const columns = ['Lease', 'Keys', 'Expires in', 'Time to live'];
+  return [
+    h('div.card', rows.length ? table('Leases', columns, rows) : empty('There is no lease.')),
+    h('div.buttons',
+      start && h('a.button', { href: href('leases') }, 'First page'),
+      cursor && h('a.button', { href: href('leases', { cursor }) }, 'Next page')),
+  ];
 }
 
 export function leasesView({ id, cursor }, signal) {
@@ -89,6 +83,6 @@ export function leasesView({ id, cursor }, signal) {
     title('Leases'),
     form(() => go(href('leases', { id: fromText(text.value.trim()) || null })),
       h('div.fields', labelled('Lease id', text), h('button.primary', 'Show'))),
-    id ? load(h('div.card.padded'), () => oneLease(id)) : leaseList(cursor, signal),
+    follow(signal, () => (id ? oneLease(id) : leaseList(cursor))),
   ];
 }

@@ -1,15 +1,16 @@
 // Locks, elections and semaphores. Each is a queue of keys `NAME/LEASE`, ordered by their creation.
 
 import { may } from '../account.js';
-import { collect, decoded, get, poll } from '../api.js';
+import { collect, decoded, get } from '../api.js';
 import { field, parseKey, showKey } from '../bytes.js';
-import {
-  badge, empty, fill, form, go, h, href, input, keyText, labelled, problem, table, title, update,
-} from '../dom.js';
+import { badge, empty, form, go, h, href, input, keyText, labelled, table, title } from '../dom.js';
+import { costly, follow } from '../follow.js';
 import { duration, number } from '../format.js';
 import { excerpt } from '../value.js';
+import { leaseLink } from './leases.js';
 
 const MAX_LOCKS = 25;
+const MAX_LEASES = 1000;
 const MAX_QUEUE_KEYS = 1000;
 const SHOWN_PLACES = 50;
 
@@ -22,24 +23,26 @@ function lockOf(key, lease) {
   return isOwn ? name : null;
 }
 
-/** Finds locks through their leases, without a scan of the keys. `known` keeps the results for the next poll. */
-async function findLocks(leases, known, signal) {
-  const earlier = new Map(known);
+/** Finds locks through their leases, without a scan of the keys. */
+async function findLocks(signal) {
   const names = new Set();
-  known.clear();
-  for (const { id, key_count } of leases.filter(lease => lease.key_count > 0)) {
-    if (names.size > MAX_LOCKS || signal.aborted) break;
-    const state = `${id} ${key_count}`;
-    known.set(state, earlier.get(state) ?? (await locksOfLease(id)));
-    for (const name of known.get(state)) names.add(name);
-  }
-  return [...names].sort();
+  let [leases, page] = [0, {}];
+  do {
+    page = await get('v1/leases', { with_keys: true, cursor: page.cursor });
+    leases += page.leases.length;
+    for (const lease of page.leases) {
+      if (names.size > MAX_LOCKS || signal.aborted) break;
+      for (const entry of await keysOf(lease)) names.add(lockOf(field(entry, 'key'), lease.id));
+      names.delete(null);
+    }
+  } while (page.cursor && leases < MAX_LEASES && names.size <= MAX_LOCKS && !signal.aborted);
+  return { names: [...names].sort().slice(0, MAX_LOCKS), isPartial: Boolean(page.cursor) || names.size > MAX_LOCKS };
 }
 
-async function locksOfLease(id) {
+/** The list of leases has only the first keys of each. */
+async function keysOf({ id, keys, key_count }) {
   try {
-    const { keys } = await get(`v1/leases/${id}`);
-    return keys.map(entry => lockOf(field(entry, 'key'), id)).filter(name => name !== null);
+    return keys.length === key_count ? keys : (await get(`v1/leases/${id}`)).keys;
   } catch (error) {
     if (error.code === 'lease_not_found') return [];
     throw error;
@@ -59,7 +62,7 @@ async function lockCard(name, leases) {
     at === 0 ? badge('holds', 'good') : badge(`waits (${at})`),
     h('span.mono', excerpt(record.value) || '–'),
     record.create_revision,
-    h('a.mono', { href: href('keys', { prefix: `${name}/`, key: record.key }) }, record.lease ?? 'none'),
+    record.lease ? leaseLink(record.lease) : 'none',
     duration(leases.find(({ id }) => id === record.lease)?.remaining_seconds),
   ]);
   const columns = ['State', 'Owner', 'Fencing token', 'Lease', 'Expires in'];
@@ -67,29 +70,27 @@ async function lockCard(name, leases) {
 }
 
 export function locksView({ name = '' }, signal) {
-  const [errors, content] = [h('div'), h('div.stack.locks', empty('Loading…'))];
-  const known = new Map();
+  const mayList = may('read', '');
+  // The slash at the end of a name is probably that of the lock's folder, but it can be part of the name.
+  const named = { names: name ? [...new Set([name.replace(/(?<=.)\/$/s, ''), name])] : [], isPartial: false };
+  const find = name || !mayList ? () => named : costly(() => findLocks(signal));
 
-  async function refresh() {
-    const mayList = may('read', '');
-    const { leases, cursor } = mayList ? await get('v1/leases') : { leases: [] };
-    const names = name ? [name] : await findLocks(leases, known, signal);
-    const cards = await Promise.all(names.slice(0, MAX_LOCKS).map(each => lockCard(each, leases)));
-    const isPartial = !name && (cursor || names.length > MAX_LOCKS);
+  async function cards() {
+    const { names, isPartial } = await find();
+    const { leases } = mayList && names.length > 0 ? await get('v1/leases') : { leases: [] };
     const nothing = mayList ? 'No lock was found.' : 'Enter a name. The list of all locks needs access to all keys.';
-    update(content,
+    return [
       isPartial && h('div.notice.info', 'There are too many locks or leases for a complete list. Enter a name.'),
-      cards.length ? cards : h('div.card', empty(nothing)));
+      names.length ? await Promise.all(names.map(each => lockCard(each, leases))) : h('div.card', empty(nothing)),
+    ];
   }
-  poll(signal, () => refresh().then(() => fill(errors), error => update(errors, problem(error))));
 
   const text = input({ value: showKey(name), placeholder: 'All locks' });
   return [
     title('Locks'),
     form(() => go(href('locks', { name: parseKey(text.value) })),
       h('div.fields', labelled('Name', text), h('button.primary', 'Show'))),
-    errors,
-    content,
+    follow(signal, cards, h('div.stack.locks', empty('Loading…'))),
     h('p.hint', 'Elections and semaphores use the same queues. With N permits, the first N entries are holders.'),
   ];
 }

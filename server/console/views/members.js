@@ -2,10 +2,11 @@
 
 import { account } from '../account.js';
 import { send } from '../api.js';
-import { announce, button, command, dialog, empty, h, input, labelled, select, table, title, update } from '../dom.js';
+import { dialog } from '../dialog.js';
+import { announce, button, command, empty, h, input, labelled, select, table, title, update } from '../dom.js';
 import { count, shellWord } from '../format.js';
 import { quorum } from '../health.js';
-import { cluster, onCluster, refreshCluster } from '../monitor.js';
+import { cluster, onCluster } from '../monitor.js';
 import { roleBadge, stateBadge } from './cluster.js';
 
 const path = id => `v1/members/${encodeURIComponent(id)}`;
@@ -21,6 +22,7 @@ function verdict(now, then) {
 }
 
 function preview(members) {
+  if (cluster.error) return h('div.notice.bad', 'The effect on the quorum is unknown, because the state of the cluster is.');
   const [now, then] = [quorum(cluster.members), quorum(members)];
   const names = { voters: 'Voters', reachable: 'Reachable voters', majority: 'Majority', spare: 'Tolerated failures' };
   const rows = Object.entries(names).map(([figure, name]) =>
@@ -31,27 +33,32 @@ function preview(members) {
 async function apply(result, ...request) {
   await send(...request);
   announce(result);
-  await refreshCluster();
 }
 
-function confirmChange({ text, members, ...options }) {
-  dialog({ content: [h('p', text), preview(members)], disabled: quorum(members).spare < 0, ...options });
+/** `members` returns the members after the change. The preview follows the cluster and the dialog's fields. */
+function confirmChange({ content, members, ...options }) {
+  const effect = h('div.stack', { role: 'status' });
+  const { confirm, closed } = dialog({ content: [content, effect], ...options });
+  function show() {
+    // A change that is under way would be counted twice.
+    if (confirm.ariaDisabled) return;
+    update(effect, preview(members()));
+    confirm.disabled = cluster.error !== null || quorum(members()).spare < 0;
+  }
+  onCluster(closed, show);
+  confirm.form.addEventListener('change', show);
 }
 
 function add() {
   const name = input({ required: true });
   const role = select({ voter: 'Voter, when it has caught up', learner: 'Learner' });
-  const effect = h('div.stack');
-  const show = () => update(effect, preview([...cluster.members, { voter: role.value === 'voter', status: {} }]));
-  role.addEventListener('change', show);
-  show();
-  dialog({
+  confirmChange({
     heading: 'Add a member',
     content: [
       h('p', 'First start the node on an empty data directory: ', joinCommand('NAME')),
       h('div.fields', labelled('Name', name), labelled('Role', role)),
-      effect,
     ],
+    members: () => [...cluster.members, { voter: role.value === 'voter', status: {} }],
     action: 'Add',
     submit: () =>
       apply(`${name.value} was added.`, 'POST', 'v1/members', { name: name.value, learner: role.value === 'learner' }),
@@ -60,8 +67,8 @@ function add() {
 
 const remove = id => confirmChange({
   heading: `Remove ${id}`,
-  text: ['The node stops serving.', id === cluster.self.id && ' It serves this page, so continue on another node.'],
-  members: cluster.members.filter(member => member.id !== id),
+  content: h('p', 'The node stops serving.', id === cluster.self.id && ' It serves this page, so continue on another node.'),
+  members: () => cluster.members.filter(member => member.id !== id),
   action: 'Remove',
   kind: 'danger',
   submit: () => apply(`${id} was removed.`, 'DELETE', path(id)),
@@ -69,16 +76,16 @@ const remove = id => confirmChange({
 
 const promote = id => confirmChange({
   heading: `Promote ${id}`,
-  text: 'The learner becomes a voter.',
-  members: changed(id, { voter: true }),
+  content: h('p', 'The learner becomes a voter.'),
+  members: () => changed(id, { voter: true }),
   action: 'Promote',
   submit: () => apply(`${id} is a voter.`, 'POST', `${path(id)}/promote`),
 });
 
 const replace = id => confirmChange({
   heading: `Replace ${id}`,
-  text: ['First start the new node on an empty data directory: ', joinCommand(id)],
-  members: changed(id, { status: {} }),
+  content: h('p', 'First start the new node on an empty data directory: ', joinCommand(id)),
+  members: () => changed(id, { status: {} }),
   action: 'Replace',
   submit: () => apply(`The new ${id} takes over when it has caught up.`, 'POST', `${path(id)}/replace`),
 });

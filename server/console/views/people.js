@@ -3,7 +3,8 @@
 
 import { account } from '../account.js';
 import { get, keepingLogin, send } from '../api.js';
-import { ROOT } from '../cautions.js';
+import { fromText } from '../bytes.js';
+import { ROOT, spaced } from '../cautions.js';
 import { button, h, input, labelled } from '../dom.js';
 import { readRoles } from './roles.js';
 import { auth, changeDialog, choice, isOwn, locksOut, nameText, newPassword, shown } from './user_dialogs.js';
@@ -31,6 +32,7 @@ function add() {
     heading: 'Add a user',
     content: [h('div.fields', labelled('Name', name), labelled('Role', role)), login.fields, h('p.hint', ROOT_HINT)],
     action: 'Add',
+    doubt: () => spaced(fromText(name.value)),
     async apply() {
       const [user, password] = [name.value, login.read()];
       if (user.includes(':')) throw new Error('The name must not contain a colon, which separates it from a password.');

@@ -2,8 +2,8 @@
 // Roles and their permissions.
 
 import { get } from '../api.js';
-import { field, parseKey, prefixEnd } from '../bytes.js';
-import { ROOT, describe, isKey, mistyped } from '../cautions.js';
+import { field, fromText, parseKey, prefixEnd } from '../bytes.js';
+import { ROOT, describe, isKey, mistyped, spaced } from '../cautions.js';
 import { badge, button, fill, h, input, labelled, load, select } from '../dom.js';
 import { count } from '../format.js';
 import { auth, changeDialog, nameText, shown } from './user_dialogs.js';
@@ -56,6 +56,7 @@ function add() {
     heading: 'Add a role',
     content: [labelled('Name', name), h('p.hint', 'A new role has no permissions.')],
     action: 'Add',
+    doubt: () => spaced(fromText(name.value)),
     apply: () => auth('role/add', { name: name.value }).then(() => `Added the role ${shown(name.value)}.`),
   });
 }

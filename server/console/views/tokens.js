@@ -3,7 +3,9 @@
 
 import { get, send } from '../api.js';
 import { fromText, toQuery } from '../bytes.js';
-import { badge, button, command, dialog, fill, h, input, labelled, select } from '../dom.js';
+import { spaced } from '../cautions.js';
+import { dialog } from '../dialog.js';
+import { badge, button, command, fill, h, input, labelled, select } from '../dom.js';
 import { time } from '../format.js';
 import { readUsers } from './people.js';
 import { changeDialog, choice, isOwn, locksOut, nameText, shown } from './user_dialogs.js';
@@ -48,6 +50,7 @@ function issue() {
       h('p.hint', 'The token has the rights of its user, and survives a new password.'),
     ],
     action: 'Issue',
+    doubt: () => spaced(fromText(name.value)),
     async apply() {
       const ttl_seconds = days.value ? days.value * DAY_SECONDS : null;
       const issued = await send('POST', 'v1/tokens', { user: user.value, name: name.value || null, ttl_seconds });

@@ -1,11 +1,10 @@
 // The load of the cluster by user, address or prefix, and its rate limits.
 
 import { account } from '../account.js';
-import { get, poll } from '../api.js';
+import { get } from '../api.js';
 import { field } from '../bytes.js';
-import {
-  empty, fill, form, go, h, href, keyText, labelled, problem, prose, select, table, title, update,
-} from '../dom.js';
+import { empty, form, go, h, href, keyText, labelled, prose, select, table, title } from '../dom.js';
+import { follow } from '../follow.js';
 import { duration, number, size } from '../format.js';
 import { rateLimits } from '../health.js';
 import { cluster } from '../monitor.js';
@@ -29,19 +28,15 @@ const cells = load => [
   (load.time_us / 1e6).toFixed(2), (load.costly_us / 1e6).toFixed(2), number(load.watches), size(load.held_bytes),
 ];
 
-function samples(by, depth, signal) {
-  const [errors, content] = [h('div'), h('div.stack', empty('Counting…'))];
-  async function refresh() {
-    const { rows, total, missing } = await get('v1/top', { by, depth: by === 'prefix' ? depth : null });
-    const lines = rows.map(row => [consumer(row, by), ...cells(row.load)]);
-    update(content,
-      missing.map(({ id, error }) => h('div.notice.warn', prose(`The clients of ${id} are missing: ${error}`))),
-      h('div.card', table('Load', [GROUPINGS[by], ...COLUMNS], [...lines, [h('em', 'total'), ...cells(total)]])),
-      h('p.hint', 'Amounts are per second. Time is the average number of calls in progress. ',
-        'Costly is the part of it in calls on ranges and in failed logins. Held is the memory of messages in transit.'));
-  }
-  poll(signal, () => refresh().then(() => fill(errors), error => update(errors, problem(error))));
-  return [errors, content];
+async function sample(by, depth) {
+  const { rows, total, missing } = await get('v1/top', { by, depth: by === 'prefix' ? depth : null });
+  const lines = rows.map(row => [consumer(row, by), ...cells(row.load)]);
+  return [
+    missing.map(({ id, error }) => h('div.notice.warn', prose(`The clients of ${id} are missing: ${error}`))),
+    h('div.card', table('Load', [GROUPINGS[by], ...COLUMNS], [...lines, [h('em', 'total'), ...cells(total)]])),
+    h('p.hint', 'Amounts are per second. Time is the average number of calls in progress. ',
+      'Costly is the part of it in calls on ranges and in failed logins. Held is the memory of messages in transit.'),
+  ];
 }
 
 function limitCells(limit) {
@@ -53,16 +48,11 @@ function limitCells(limit) {
   return [scope, number(limit.rate), size(limit.bytes), end];
 }
 
-function limitsInForce(signal) {
-  const content = h('div');
-  async function refresh() {
-    // The question would be a call in each sample, so it is asked only while there are limits.
-    const { limits } = rateLimits(cluster.members) ? await get('v1/limits') : { limits: [] };
-    update(content, limits.length > 0 && h('div.card',
-      table('Rate limits', ['Rate limit of', 'Calls per second', 'Bytes per second', 'Ends'], limits.map(limitCells))));
-  }
-  poll(signal, () => refresh().catch(error => update(content, problem(error))));
-  return content;
+async function limitsInForce() {
+  // The question would be a call in each sample, so it is asked only while there are limits.
+  const { limits } = rateLimits(cluster.members) ? await get('v1/limits') : { limits: [] };
+  return limits.length > 0 && h('div.card',
+    table('Rate limits', ['Rate limit of', 'Calls per second', 'Bytes per second', 'Ends'], limits.map(limitCells)));
 }
 
 export function topView(parameters, signal) {
@@ -74,7 +64,7 @@ export function topView(parameters, signal) {
     title('Top'),
     form(() => go(href('top', { by: grouping.value, depth: grouping.value === 'prefix' ? folders.value : null })),
       h('div.fields', labelled('By', grouping), by === 'prefix' && labelled('Folders', folders), h('button.primary', 'Show'))),
-    samples(by, depth, signal),
-    limitsInForce(signal),
+    follow(signal, () => sample(by, depth), h('div.stack', empty('Counting…'))),
+    follow(signal, limitsInForce, h('div')),
   ];
 }

@@ -5,7 +5,8 @@ import { account } from '../account.js';
 import { get, send } from '../api.js';
 import { fromText, showKey } from '../bytes.js';
 import { lockout } from '../cautions.js';
-import { announce, dialog, fill, h, input, labelled, select } from '../dom.js';
+import { dialog } from '../dialog.js';
+import { announce, fill, h, input, labelled, select } from '../dom.js';
 
 /** @import { Logins } from '../cautions.js' */
 
@@ -19,9 +20,6 @@ import { announce, dialog, fill, h, input, labelled, select } from '../dom.js';
  * @property {(item: Item) => unknown[]} cells
  * @property {[string, () => void]} add The label and the action of the button for a new item.
  */
-
-/** Dispatches `change` after each attempt to change users, roles or tokens. */
-export const edits = new EventTarget();
 
 /** @param {string} name */
 export const shown = name => showKey(fromText(name));
@@ -107,11 +105,7 @@ export function changeDialog({ heading, content, action, kind, doubt, apply }) {
       ask(text);
       return false;
     }
-    try {
-      announce(await apply());
-    } finally {
-      edits.dispatchEvent(new Event('change'));
-    }
+    announce(await apply());
     return true;
   }
   const { confirm } = dialog({ heading, content: [content, caution], action, kind, submit });

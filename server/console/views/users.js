@@ -1,17 +1,15 @@
 // @ts-check
 // The frame of users, roles and tokens: the rules that decide, and the tabs.
 
-import { account, identify } from '../account.js';
+import { account } from '../account.js';
 import { fromText, readable } from '../bytes.js';
-import {
-  button, command, empty, fill, form, go, h, href, input, labelled, problem, table, title, update,
-} from '../dom.js';
+import { button, command, empty, form, go, h, href, input, labelled, table, title } from '../dom.js';
+import { follow } from '../follow.js';
 import { number } from '../format.js';
 import { ownAccount } from './own.js';
 import { usersTab } from './people.js';
 import { rolesTab } from './roles.js';
 import { tokensTab } from './tokens.js';
-import { edits } from './user_dialogs.js';
 
 /** @import { Tab } from './user_dialogs.js' */
 
@@ -62,32 +60,10 @@ async function list({ name, columns, read, cells }, part) {
  */
 export function usersView({ tab = 'users', name = '' }, signal) {
   const listed = TABS.get(tab);
-  const [notice, controls, errors, content] = [h('div'), h('div.stack'), h('div'), h('div.stack', empty('Loading…'))];
   const part = input({ value: readable(name), placeholder: 'All names', autocapitalize: 'none' });
   const bar = h('div.bar', tabLinks(tab), listed && button(...listed.add, { kind: 'primary' }));
   const search = listed && form(() => go(href('users', { tab, name: fromText(part.value) || null })),
     h('div.fields', labelled('Part of a name', part), h('button', 'Show')));
-  controls.append(bar, search ?? '');
-  controls.hidden = !account.admin;
-  let refreshes = 0;
-  async function refresh() {
-    const own = ++refreshes;
-    try {
-      // A change can take the rights of this very user.
-      await identify();
-      const found = account.admin && listed ? await list(listed, name) : ownAccount();
-      if (own !== refreshes) return;
-      controls.hidden = !account.admin;
-      update(notice, rulesNotice());
-      update(content, found);
-      fill(errors);
-    } catch (error) {
-      if (own !== refreshes) return;
-      fill(content);
-      fill(errors, h('div.stack', problem(error), h('div', button('Try again', refresh))));
-    }
-  }
-  edits.addEventListener('change', refresh, { signal });
-  refresh();
-  return [title('Users'), notice, controls, errors, content];
+  const content = account.admin && listed ? follow(signal, () => list(listed, name)) : ownAccount();
+  return [title('Users'), rulesNotice(), account.admin && [bar, search], content];
 }
