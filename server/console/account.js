@@ -65,7 +65,8 @@ async function checkRights() {
   const sent = token();
   // The rights stay as they are after a failure. The monitor reports its cause.
   const caller = !isSigningIn() && (await get('v1/whoami').catch(() => null));
-  if (!caller || token() !== sent || isSigningIn()) return;
+  if (!caller || isSigningIn()) return;
+  if (token() !== sent) return checkRights();
   const [before, neededLogin] = [rights(), needsLogin()];
   show(caller);
   if (rights() !== before) go();

@@ -6,6 +6,8 @@ import { it } from 'node:test';
 import { open } from './browser.js';
 import { eventually, sharedNode, startNodes } from './servers.js';
 
+const WATCH = /\/v1\/watch/;
+
 export default () => {
   it('current: the tree follows other clients, and keeps the focus', async test => {
     const node = await sharedNode();
@@ -49,11 +51,11 @@ export default () => {
     const node = await sharedNode();
     const ui = await open(test, node, 'cluster');
     await ui.sees('via node1');
-    await ui.page.route('**/v1/watch?*', route => route.abort());
+    await ui.page.route(WATCH, route => route.abort());
     await ui.visit('live?prefix=unseen/');
     await ui.sees('reconnecting');
     await node.set('unseen/early', '');
-    await ui.page.unroute('**/v1/watch?*');
+    await ui.page.unroute(WATCH);
     await ui.lists('td a', ['unseen/early']);
 
     /** @param {boolean} hidden */
@@ -61,7 +63,7 @@ export default () => {
       Object.defineProperty(document, 'hidden', { value, configurable: true });
       document.dispatchEvent(new Event('visibilitychange'));
     }, hidden);
-    const closed = ui.page.waitForEvent('requestfailed', request => request.url().includes('/v1/watch'));
+    const closed = ui.page.waitForEvent('requestfailed', request => WATCH.test(request.url()));
     await setHidden(true);
     await closed;
     await node.set('unseen/hidden', '');

@@ -82,7 +82,7 @@ export default () => {
 
   it('dialogs: a conflict shows a change at the end of a long line', async test => {
     const node = await sharedNode();
-    const line = 'é'.repeat(5000);
+    const line = 'é'.repeat(4900);
     await node.set('long', `a${line} before`);
     const ui = await open(test, node, 'keys?prefix=long&key=long');
     await ui.click('Edit');

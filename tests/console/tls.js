@@ -27,8 +27,7 @@ export default () => {
     const kvctl = (...line) => run('--endpoints', node.address, '--timeout', '60s', ...identity('root'), ...line);
     await eventually(() => kvctl('set', 'shop/a', 'stored'));
     writeFileSync(file('password'), 'root');
-    await kvctl('user', 'add', 'root', '--password-file', file('password'));
-    await kvctl('user', 'grant', 'root', 'root');
+    await kvctl('user', 'add', 'root', '--role', 'root', '--new-password-file', file('password'));
     await kvctl('auth', 'enable');
 
     const options = { ignoreHTTPSErrors: true };
