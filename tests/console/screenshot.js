@@ -21,10 +21,11 @@ await node.setAll(12, at => `shop/prices/${at + 1}`);
 const mistake = await node.set('shop/payments', JSON.stringify({ currency: 'EUR', limit: 50 }));
 await node.call('DELETE', '/v1/kv?prefix=shop/prices/');
 for (const colorScheme of ['light', 'dark']) {
-  const options = { viewport: { width: 700, height: 505 }, colorScheme, bypassCSP: true };
+  const options = { viewport: { width: 700, height: 515 }, colorScheme, bypassCSP: true };
   const changes = await open(null, node, 'changes?prefix=shop/', options);
   await changes.click(`Revision ${mistake}`);
   await changes.sees(/healthy.*Undo.*5000/);
+  await changes.page.evaluate(() => scrollTo(0, 0));
   await changes.page.screenshot({ path: `docs/images/undo-${colorScheme}.png`, style: frame });
 }
 await Promise.all([browser.close(), stopServers()]);
