@@ -88,7 +88,7 @@ export default () => {
     await ui.sees(/all keys of the store.*This restores 20 keys/);
     await ui.page.route('**/v1/undo', route => route[route.request().postDataJSON().cursor ? 'abort' : 'continue']());
     await ui.click('Apply');
-    await ui.sees(/Stopped after restoring \d+ keys/);
+    await ui.sees(/Stopped after restoring \d+ keys? and/);
     await ui.page.unroute('**/v1/undo');
     await compact();
     await ui.click('Continue');

@@ -207,6 +207,7 @@ export default () => {
     }
     await ui.page.clock.install();
     await renewedBy(() => ui.page.reload());
+    await ui.sees('alice Sign out');
     await ui.page.evaluate(() => Object.defineProperty(document, 'hidden', { value: true }));
     await ui.page.route('**/v1/login/renew', (/** @type {any} */ route) =>
       route.continue({ postData: { ...route.request().postDataJSON(), ttl_seconds: 3 } }));

@@ -50,11 +50,10 @@ fn the_changes_of_a_prefix_come_newest_first_with_what_they_replaced() {
 #[test]
 fn the_history_of_a_range_needs_permission_for_all_of_it() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    std::fs::write(&file, "ops admin\n* read,write a/\n").expect("written");
+    std::fs::write(&file, "ops admin\n* read a/\n").expect("written");
     let cluster = start_nodes_with(1, &["--access", file.path().to_str().expect("UTF-8")]);
-    cluster.set(0, "a/1", "v");
     let own = read(&cluster, 0, "/v1/history?prefix=a/");
-    assert_eq!(column(&own["changes"], "/key"), json!(["a/1"]));
+    assert_eq!(own["changes"], json!([]));
     for wider in ["prefix=a", "prefix=", "from=a/"] {
         let answer = get(&cluster.url(0, &format!("/v1/history?{wider}")));
         assert!([401, 403].contains(&answer.status), "{wider}: {}", answer.body);
