@@ -1,6 +1,7 @@
 //! History, diff and undo with whole servers: over HTTP, in the client library and in kvctl.
 
 mod age;
+mod prefix;
 mod ranges;
 mod undo;
 
