@@ -122,7 +122,11 @@ impl Queue {
 
     /// Joins the queue and waits at most `patience`.
     pub(super) async fn acquire_within(&self, patience: Duration) -> Result<Place, Error> {
-        let acquired = self.acquire_unless(sleep(patience)).await?;
+        if let Some(place) = self.acquire_unless(sleep(patience)).await? {
+            return Ok(place);
+        }
+        // The time may have passed without an answer of the cluster, so nothing shows yet that there is a holder.
+        let acquired = self.try_acquire().await?;
         acquired.ok_or(Error::NotAcquired { after: patience })
     }
 

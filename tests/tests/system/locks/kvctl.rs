@@ -273,3 +273,19 @@ fn leases_are_granted_kept_alive_listed_and_revoked() {
         assert!(!gone.stderr.is_empty(), "{gone:?}");
     }
 }
+
+/// A cron job would skip its work in the belief that another one does it.
+#[test]
+fn a_short_wait_reports_no_holder_that_it_has_not_seen() {
+    let mut cluster = crate::start_nodes(2);
+    let lock = |cluster: &raftkv_harness::Cluster, wait| {
+        cluster
+            .node(0)
+            .kvctl()
+            .run(&["lock", "l", "--wait", wait, "--", "true"])
+    };
+    assert_eq!(lock(&cluster, "1ms").code, Some(0));
+    cluster.node_mut(1).kill9();
+    let without_leader = lock(&cluster, "200ms");
+    assert!(matches!(without_leader.code, Some(3 | 5)), "{without_leader:?}");
+}

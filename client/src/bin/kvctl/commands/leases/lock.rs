@@ -99,27 +99,26 @@ impl Lock {
             .lock(output::argument_bytes(&self.name))
             .ttl(self.ttl)
             .owner(owner());
-        if self.no_wait {
-            let nobody_waits = Error::NotAcquired {
-                after: Duration::ZERO,
+        if !self.no_wait {
+            let mut asked = None;
+            let given_up = async {
+                tokio::select! {
+                    heard = signals.next() => asked = Some(heard),
+                    () = patience(self.wait) => {}
+                }
             };
-            return Ok(Ok(lock.try_acquire().await?.ok_or(nobody_waits)?));
-        }
-        let mut asked = None;
-        let given_up = async {
-            tokio::select! {
-                heard = signals.next() => asked = Some(heard),
-                () = patience(self.wait) => {}
-            }
-        };
-        match (lock.acquire_unless(given_up).await?, asked) {
-            (Some(guard), _) => Ok(Ok(guard)),
-            (None, Some(asked)) => Ok(Err(asked)),
-            (None, None) => {
-                let after = self.wait.unwrap_or_default();
-                Err(Error::NotAcquired { after }.into())
+            match (lock.acquire_unless(given_up).await?, asked) {
+                (Some(guard), _) => return Ok(Ok(guard)),
+                (None, Some(asked)) => return Ok(Err(asked)),
+                // The time may have passed without an answer of the cluster, so nothing shows yet that there is a holder.
+                (None, None) => {}
             }
         }
+        let after = self.wait.unwrap_or_default();
+        Ok(Ok(lock
+            .try_acquire()
+            .await?
+            .ok_or(Error::NotAcquired { after })?))
     }
 }
 
