@@ -117,6 +117,17 @@ impl Delivery {
     }
 }
 
+/// The time since the last data have arrived, also if this process has only just read them. Only the kernel of Linux answers.
+pub(crate) fn since_last_data(stream: &TcpStream) -> Option<Duration> {
+    #[cfg(target_os = "linux")]
+    if uses_linux_features() {
+        return tcp_info(stream)
+            .ok()
+            .map(|info| Duration::from_millis(info.tcpi_last_data_recv.into()));
+    }
+    None
+}
+
 #[cfg(target_os = "linux")]
 fn tcp_info(stream: &TcpStream) -> io::Result<libc::tcp_info> {
     use std::os::fd::AsRawFd;

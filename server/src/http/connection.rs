@@ -42,6 +42,7 @@ use super::tls::Transport;
 use crate::access::Caller;
 use crate::etcd::{AfterUpgrade, EndsWithClient, is_upgrade};
 use crate::runtime::{Stop, StopGuard, Transfer, Visit, when_woken};
+use crate::system;
 
 /// Time that an HTTP/1 connection stays open after a stop or the gate has sent it away. A request that is on its way gets an answer
 /// with `Connection: close`; a reset would leave its outcome unknown.
@@ -378,9 +379,10 @@ impl NotedStream {
             Poll::Ready(read) => read?,
         }
         if buffer.filled().len() == before {
-            self.activity
-                .silence_before_end
-                .get_or_init(|| self.last_byte.elapsed());
+            self.activity.silence_before_end.get_or_init(|| {
+                let in_socket = self.stream.get_ref().tcp().and_then(system::since_last_data);
+                self.last_byte.elapsed().max(in_socket.unwrap_or_default())
+            });
         }
         Ok(true)
     }

@@ -7,14 +7,16 @@ use std::time::Duration;
 
 use super::NodeHandle;
 
-/// A client that ends its input within this time after its last byte has not waited for an answer. It is also the time within which
-/// a node without a leader answers the calls that need none.
-const AT_ONCE: Duration = Duration::from_millis(100);
+/// A request that is this old when the end of the input is read has waited, whether for the node or in its socket.
+const WAITED: Duration = Duration::from_millis(200);
 
-/// Ends when the writes of a client have to be cancelled, whose input has ended after this silence.
+/// Time within which a node without a leader answers the calls that need none.
+const LOCAL_ANSWER: Duration = Duration::from_millis(100);
+
+/// Ends when the writes of a client have to be cancelled, whose input has ended this long after its last byte.
 pub(crate) async fn departure(node: &NodeHandle, silence: Duration) {
-    if silence < AT_ONCE && !node.state().is_pause_recent() {
+    if silence < WAITED && node.state().unread_for().is_zero() {
         node.state().leader_missing().await;
-        tokio::time::sleep(AT_ONCE).await;
+        tokio::time::sleep(LOCAL_ANSWER).await;
     }
 }

@@ -182,21 +182,12 @@ impl NodeState {
         *self.pauses.lock().unwrap_or_else(PoisonError::into_inner) = detector.zip(Some(clock));
     }
 
-    fn pauses(&self) -> Option<(PauseDetector, Clock)> {
-        *self.pauses.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// See [`PauseDetector::unread_for`].
     pub(crate) fn unread_for(&self) -> Duration {
-        self.pauses().map_or(Duration::ZERO, |(detector, clock)| {
+        let pauses = *self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        pauses.map_or(Duration::ZERO, |(detector, clock)| {
             detector.unread_for(clock.now())
         })
-    }
-
-    /// See [`PauseDetector::is_pause_recent`].
-    pub(super) fn is_pause_recent(&self) -> bool {
-        self.pauses()
-            .is_some_and(|(detector, clock)| detector.is_pause_recent(clock.now()))
     }
 
     /// The public id of this node; `None`: the event loop has not run yet.

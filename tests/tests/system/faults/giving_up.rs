@@ -82,9 +82,8 @@ fn beside_etcd() {
     assert!(lost.is_empty(), "{lost:#?}");
 }
 
-/// Sends a write of the HTTP API on a new connection, and gives it up. The node sees the same as after a close, and the test
-/// can still learn when it has dealt with the call.
-fn given_up(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
+/// Sends a write of the HTTP API on a new connection.
+fn sent(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).unwrap();
     let body = r#"{"key":"k","value":"late"}"#;
     let length = body.len();
@@ -93,14 +92,21 @@ fn given_up(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
         "POST /set HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {length}\r\n\r\n{body}"
     )
     .unwrap();
+    stream
+}
+
+/// Sends such a write, and gives it up. The node sees the same as after a close, and the test can still learn when it has dealt
+/// with the call.
+fn given_up(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
+    let stream = sent(cluster, node, fields);
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.peek(&mut [0]).unwrap_err();
     stream.shutdown(Shutdown::Write).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     stream
 }
 
 fn assert_unanswered(mut stream: TcpStream) {
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut answer = String::new();
     let _ = stream.read_to_string(&mut answer);
     assert_eq!(answer, "");
@@ -118,6 +124,23 @@ fn a_paused_node_drops_the_writes_of_the_http_api_that_were_given_up() {
     calls.into_iter().for_each(assert_unanswered);
     assert_eq!(cluster.set(0, "other", "").status, 200);
     assert_eq!(cluster.get(0, "k").body["value"], "first");
+}
+
+/// The node needs longer for these connections than it lets writes wait after a pause.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_paused_node_drops_a_long_backlog_of_such_writes() {
+    let cluster = start_nodes(1);
+    cluster.node(0).pause();
+    let mut calls = Vec::from_iter((0..500).map(|_| sent(&cluster, 0, "")));
+    calls
+        .iter()
+        .for_each(|call| call.shutdown(Shutdown::Write).unwrap());
+    calls.push(given_up(&cluster, 0, ""));
+    cluster.node(0).resume();
+    calls.into_iter().for_each(assert_unanswered);
+    assert_eq!(cluster.set(0, "other", "").status, 200);
+    assert_eq!(cluster.get(0, "k").status, 404);
 }
 
 #[test]

@@ -11,9 +11,6 @@ use crate::replica::writing::writes::Writes;
 /// Time for reading what has arrived during a pause, in heartbeat intervals.
 const READING: u32 = 2;
 
-/// The longest time for which a pause counts as recent. A busy node can need seconds for all connections that have waited.
-const LONGEST_RECENT: Duration = Duration::from_secs(10);
-
 /// Time without an event after which the node wakes itself up, just to measure this. A follower hears its leader earlier.
 fn look_interval(config: &Config) -> Duration {
     config.rest_interval() + config.heartbeat_interval
@@ -28,7 +25,6 @@ pub struct PauseDetector {
     pause_began: Time,
     /// What has arrived during the pause is read by this time.
     read_by: Time,
-    recent_until: Time,
 }
 
 impl PauseDetector {
@@ -38,7 +34,6 @@ impl PauseDetector {
             overdue_at: now.after(look_interval(config) + config.heartbeat_interval),
             pause_began: now,
             read_by: now,
-            recent_until: now,
         }
     }
 
@@ -50,12 +45,6 @@ impl PauseDetector {
             (false, true) => now.since(self.pause_began),
             (false, false) => Duration::ZERO,
         }
-    }
-
-    /// Returns whether the node has only just woken from a pause. The longer that was, the longer this holds.
-    #[must_use]
-    pub fn is_pause_recent(&self, now: Time) -> bool {
-        now > self.overdue_at || now < self.recent_until
     }
 
     pub(super) fn next_look(self, config: &Config) -> Time {
@@ -80,8 +69,6 @@ impl PauseDetector {
         if late.is_some() {
             self.pause_began = self.looked;
             self.read_by = now.after(config.heartbeat_interval * READING);
-            let recent_until = now.after(now.since(self.looked).min(LONGEST_RECENT));
-            self.recent_until = self.recent_until.max(recent_until);
         }
         self.looked = now;
         self.overdue_at = self.next_look(config).after(config.heartbeat_interval);
@@ -103,22 +90,11 @@ mod tests {
     #[test]
     fn a_pause_shows_before_and_shortly_after_the_node_has_noticed_it() {
         let mut detector = PauseDetector::starting(Time(0), &config());
-        let seen = |detector: PauseDetector, millis: u64| {
-            let now = Time(millis * 1000);
-            (
-                detector.unread_for(now).as_millis(),
-                detector.is_pause_recent(now),
-            )
-        };
-        assert_eq!(seen(detector, 250), (0, false));
-        assert_eq!(seen(detector, 1000), (1000, true));
+        let unread_ms =
+            |detector: PauseDetector, millis: u64| detector.unread_for(Time(millis * 1000)).as_millis();
+        assert_eq!([250, 1000].map(|millis| unread_ms(detector, millis)), [0, 1000]);
         detector.look(Time(1_000_000), &config());
-        assert_eq!(seen(detector, 1100), (1100, true));
-        for millis in (1200..2000).step_by(200) {
-            detector.look(Time(millis * 1000), &config());
-            assert_eq!(seen(detector, millis), (0, true));
-        }
-        assert_eq!(seen(detector, 2000), (0, false));
+        assert_eq!([1100, 1200].map(|millis| unread_ms(detector, millis)), [1100, 0]);
     }
 
     #[test]
