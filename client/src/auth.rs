@@ -58,6 +58,16 @@ impl Client {
     pub fn auth(&self) -> Auth {
         Auth(self.clone())
     }
+
+    pub(crate) async fn identity(&self) -> Result<Identity, Error> {
+        let answer = self.execute(Request::Auth(Box::new(AuthRequest::WhoAmI))).await?;
+        if let Answer::Auth(answer) = &answer
+            && let AuthAnswer::Identity(identity) = &**answer
+        {
+            return Ok(identity.clone());
+        }
+        Err(unexpected("an identity", &answer, Applied::No))
+    }
 }
 
 #[expect(
@@ -67,10 +77,7 @@ impl Client {
 impl Auth {
     /// Returns the name and rights of this client. Any client can ask, also without a leader.
     pub async fn whoami(&self) -> Result<Identity, AuthFailure> {
-        match self.ask(AuthRequest::WhoAmI).await? {
-            AuthAnswer::Identity(identity) => Ok(identity),
-            other => Err(wrong("an identity", other, Applied::No)),
-        }
+        Ok(self.0.identity().await?)
     }
 
     /// Returns the state of authentication. Any client can ask.

@@ -1,5 +1,6 @@
 //! History: the changes of a key, the differences between two revisions, and undo.
 
+mod exchange;
 mod plan;
 mod replay;
 mod undo;
@@ -7,9 +8,10 @@ mod undo;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::{LastChange, UndoReader, UndoSubject};
 use raftkv_protocol::{
     Answer, At, Consistency, DiffPage, HistoryPage, HistoryRequest, HistorySubject, KeySpan, Request,
-    Revision,
+    Revision, Revisions,
 };
 
 use crate::client::{Client, unexpected};
@@ -58,6 +60,50 @@ impl Client {
     pub fn diff_ago(&self, span: KeySpan, ago: Duration) -> Diff<'_> {
         let from = ago_of(ago);
         Diff(Pages::new(self, HistorySubject::Diff { span, from }))
+    }
+
+    /// Takes back what these revisions have changed in a range, and nothing else. This is a dry run without
+    /// [`Undo::apply`]. If the client may read and write only parts of the range, it covers those.
+    /// ```
+    /// use raftkv_client::KeySpan;
+    ///
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/documented/example.rs"));
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), raftkv_client::Error> {
+    /// # let example = Example::start();
+    /// # let client = example.client();
+    /// client.set("app/host", "db1").await?;
+    /// let mistake = client.delete_prefix("app/").await?.revision;
+    ///
+    /// let mut undo = client.undo(KeySpan::all(), mistake).apply(true);
+    /// while let Some(page) = undo.next_page().await? {
+    ///     assert!(page.unrestored.is_empty());
+    /// }
+    /// println!("the undo has written revision {}", undo.written());
+    /// # assert!(client.get("app/host").await?.is_some());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn undo(&self, span: KeySpan, revisions: impl Into<Revisions>) -> Undo<'_> {
+        Undo::new(
+            self,
+            UndoSubject::listed(span, revisions.into()).map(UndoReader::new),
+        )
+    }
+
+    /// Finds the last write that has changed a key, up to the revision `until` or the latest one. It passes over writes
+    /// that only repeat the value or renew its time to live.
+    ///
+    /// # Errors
+    /// [`Error::Rejected`] with `key_not_found` if history has no such write; else the same as [`History::next_page`].
+    pub async fn last_change<K>(
+        &self,
+        key: impl IntoBytes<K>,
+        until: Option<Revision>,
+    ) -> Result<Revision, Error> {
+        let mut search = LastChange::new(bytes(key), until);
+        self.complete(&mut search).await?;
+        search.revision().map_err(Error::Rejected)
     }
 }
 
@@ -146,7 +192,8 @@ impl<'a> Diff<'a> {
         self
     }
 
-    /// Sets the maximum number of keys in a page. Default and maximum: 1,000.
+    /// Sets the maximum number of keys in a page. Default and maximum: 1,000. A lower number also limits the
+    /// transactions of [`Diff::undo`].
     pub fn page_size(mut self, keys: u32) -> Diff<'a> {
         self.0.request.limit = keys;
         self
@@ -160,7 +207,17 @@ impl<'a> Diff<'a> {
 
     /// Takes back the differences that were not read yet. This is a dry run without [`Undo::apply`].
     pub fn undo(self) -> Undo<'a> {
-        Undo::new(self)
+        let (client, request) = (self.0.client, self.0.request);
+        let HistorySubject::Diff { span, from } = request.subject else {
+            unreachable!("a diff has this subject");
+        };
+        let mut reader = UndoReader::new(UndoSubject::between(span, from, request.to));
+        (reader.limit, reader.consistency) = (request.limit, request.consistency);
+        let continued = match request.cursor.is_some() || self.0.is_at_end {
+            true => reader.continue_at(request.cursor),
+            false => Ok(()),
+        };
+        Undo::new(client, continued.map(|()| reader))
     }
 
     /// Reads the next page; `None` after the last one. After an error the call can be repeated.
@@ -168,25 +225,17 @@ impl<'a> Diff<'a> {
     /// # Errors
     /// The same as [`History::next_page`].
     pub async fn next_page(&mut self) -> Result<Option<DiffPage>, Error> {
-        let page = self.peek().await?;
-        Ok(page.inspect(|page| self.0.continue_at(page.cursor.clone())))
-    }
-
-    /// Reads the next page without advancing. Later calls compare the same revisions.
-    async fn peek(&mut self) -> Result<Option<DiffPage>, Error> {
         let page = match self.0.ask().await? {
             None => return Ok(None),
             Some(Answer::Diff(page)) => page,
             Some(other) => return Err(unexpected("differences", &other, Applied::No)),
         };
-        self.fix_revisions(&page);
-        Ok(Some(page))
-    }
-
-    fn fix_revisions(&mut self, page: &DiffPage) {
+        // Later pages compare the same revisions.
         self.0.request.to = Some(page.to);
         if let HistorySubject::Diff { from, .. } = &mut self.0.request.subject {
             *from = At::Revision(page.from);
         }
+        self.0.continue_at(page.cursor.clone());
+        Ok(Some(page))
     }
 }

@@ -160,8 +160,8 @@ pub use raftkv_protocol::{
     LeaseState, LimitScope, Load, LoginMethod, MAX_TXN_KEYS, Member, MemberCommand, MemberId, Network,
     NetworkError, NodeInfo, NodeName, OpResult, Order, Password, PasswordHash, Permission, PermissionKind,
     Promotion, RateLimit, ReadBasis, Record, Relation, Repair, RepairKind, RepairStep, Reservation, Revision,
-    Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, Top, TxnResult,
-    UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
+    Revisions, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, Top,
+    TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

@@ -1,6 +1,7 @@
 //! Keys and bytes of each folder below a prefix.
 
-use raftkv_protocol::{Answer, At, Consistency, RangeRequest, Request, Usage, UsageRanking};
+use raftkv_protocol::internal::common_spans;
+use raftkv_protocol::{Answer, At, Consistency, KeySpan, RangeRequest, Request, Usage, UsageRanking};
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
@@ -30,6 +31,7 @@ impl Client {
         UsageRead {
             client: self,
             request: RangeRequest::usage(prefix.as_ref()),
+            spans: vec![KeySpan::all()],
             limit: DEFAULT_ENTRIES,
         }
     }
@@ -41,6 +43,7 @@ impl Client {
 pub struct UsageRead<'a> {
     client: &'a Client,
     request: RangeRequest,
+    spans: Vec<KeySpan>,
     limit: usize,
 }
 
@@ -48,6 +51,12 @@ impl<'a> UsageRead<'a> {
     /// Sets the number of the largest entries to return, which bounds the memory of the read. Default: 100.
     pub fn limit(mut self, entries: usize) -> UsageRead<'a> {
         self.limit = entries;
+        self
+    }
+
+    /// Counts only the keys in these ranges, such as those that the client may read. Default: all keys with the prefix.
+    pub fn within(mut self, spans: Vec<KeySpan>) -> UsageRead<'a> {
+        self.spans = spans;
         self
     }
 
@@ -78,6 +87,9 @@ impl<'a> UsageRead<'a> {
     /// The same as [`UsageRead::read`].
     pub async fn read_with_progress(mut self, mut progress: impl FnMut(u64)) -> Result<Usage, Error> {
         self.request.check(&NO_LIMITS).map_err(Error::Rejected)?;
+        let mut spans = common_spans(std::slice::from_ref(&self.request.span), &self.spans).into_iter();
+        let no_span = || Error::bad_request("none of the ranges has keys with this prefix");
+        self.request.span = spans.next().ok_or_else(no_span)?;
         let mut ranking = UsageRanking::new(self.limit);
         loop {
             let page = match self.client.execute(Request::Range(self.request.clone())).await? {
@@ -86,9 +98,12 @@ impl<'a> UsageRead<'a> {
             };
             ranking.add(page.usage.unwrap_or_default().into_vec());
             progress(ranking.keys());
-            match page.cursor {
-                Some(cursor) => self.request.cursor = Some(cursor),
-                None => return Ok(ranking.finish(page.at)),
+            self.request.cursor = page.cursor;
+            if self.request.cursor.is_none() {
+                match spans.next() {
+                    Some(span) => (self.request.span, self.request.at) = (span, At::Revision(page.at)),
+                    None => return Ok(ranking.finish(page.at)),
+                }
             }
         }
     }

@@ -134,7 +134,8 @@ pub struct Change {
     pub revision: Revision,
     /// The new record; `None`: the key was deleted or has expired.
     pub record: Option<Record>,
-    /// Time until the record's own time to live ends, in milliseconds; 0 if it has passed.
+    /// Time until the record's own time to live ends, in milliseconds; 0 if it has passed. The deletion in a
+    /// [`Difference`] has 0 if the time to live of `before` had passed by then, which tells an expiry from a client's delete.
     pub remaining_ms: Option<u64>,
     /// Time of the change by the leader's clock, in microseconds since 1970, up to 0.1 s late. `None`: the
     /// change is older than history, or no leader had recorded its clock.

@@ -16,6 +16,11 @@ pub use crate::auth::guard::with_guard;
 pub use crate::command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
 pub use crate::command::walk::{Part, decode_inner};
 pub use crate::frame::SkippedBody;
+pub use crate::spans::{common_spans, whole_prefixes};
+pub use crate::undo::{
+    Exchange, LastChange, UndoBatch, UndoCapacity, UndoEffect, UndoOptions, UndoPlan, UndoReader, UndoStep,
+    UndoSubject, undo_permission_check, written_revision,
+};
 pub use crate::wire::{begin_watch_response, encode_watch_part, peek_request};
 pub use extensions::{EXTENSIONS, ExtensionAnswer, ExtensionCommand, ExtensionRequest, feature_of_extension};
 pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};

@@ -144,7 +144,7 @@ pub use txn::{
     Txn, TxnResult, WRITTEN_TWICE, unwrap_omitted, without_records,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
-pub use undo::{UndoAction, UndoOptions, UndoPlan, UndoStep, undo_actions, undo_permission_check};
+pub use undo::{Revisions, UndoAction};
 pub use usage::{Usage, UsageEntry, UsageRanking};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
 pub use wire::{

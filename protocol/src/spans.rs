@@ -4,6 +4,10 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound::{Included, Unbounded};
 
+use bytes::Bytes;
+
+use crate::KeySpan;
+
 /// A union of key ranges, each with its lower bound (inclusive) and upper bound (exclusive; `None`: it has none).
 /// `K` is an owned or a borrowed key.
 ///
@@ -72,16 +76,35 @@ impl<K> IntoIterator for Spans<K> {
     }
 }
 
+/// The keys that two lists of ranges have in common, as ascending ranges that do not touch.
+#[must_use]
+pub fn common_spans(some: &[KeySpan], others: &[KeySpan]) -> Vec<KeySpan> {
+    let common = |one: &KeySpan, other: &KeySpan| KeySpan {
+        from: (&one.from).max(&other.from).clone(),
+        to: one.to.iter().chain(&other.to).min().cloned(),
+    };
+    let parts = some
+        .iter()
+        .flat_map(|one| others.iter().map(move |other| common(one, other)));
+    KeySpan::joined(parts.filter(|part| !part.is_empty()).collect())
+}
+
+/// Splits a range into the adjacent prefixes from which it was merged. Parts of prefixes are left out.
+pub fn whole_prefixes(span: &KeySpan) -> impl Iterator<Item = Bytes> {
+    let starts = std::iter::successors(Some(span.from.clone()), |prefix| {
+        KeySpan::prefix(prefix).to.filter(|next| span.contains(next))
+    });
+    starts.filter(|prefix| further(KeySpan::prefix(prefix).to, span.to.clone()) == span.to)
+}
+
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use proptest::collection::vec;
     use proptest::option::weighted;
     use proptest::prelude::*;
     use proptest::test_runner::TestRunner;
 
     use super::*;
-    use crate::KeySpan;
 
     /// All keys of up to two bytes out of four, ascending. Some are direct neighbours, such as `[1]` and `[1, 0]`.
     fn keys() -> Vec<Bytes> {
@@ -124,6 +147,12 @@ mod tests {
             let spans: Spans<&[u8]> = borrowed.collect();
             for key in &keys {
                 prop_assert_eq!(spans.contains(key), parts.iter().any(|part| part.contains(key)));
+            }
+            let (some, others) = parts.split_at(parts.len() / 2);
+            let common = common_spans(some, others);
+            for key in &keys {
+                let is_in = |spans: &[KeySpan]| spans.iter().any(|span| span.contains(key));
+                prop_assert_eq!(is_in(&common), is_in(some) && is_in(others));
             }
             prop_assert_eq!(runs(&keys, &parts), KeySpan::joined(parts));
             Ok(())

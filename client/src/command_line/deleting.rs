@@ -20,17 +20,17 @@ const PAUSE_FOR_ROOM: Duration = Duration::from_millis(500);
 /// # Errors
 /// The same as any write. Earlier steps stay done.
 pub async fn delete_in_portions(client: &Client, span: KeySpan) -> Result<(u64, Option<Revision>), Error> {
-    delete_with_progress(client, span, |_| {}).await
+    delete_with_progress(client, span, |_, _| {}).await
 }
 
-/// Like [`delete_in_portions`], and reports the total number of deleted keys after each step.
+/// Like [`delete_in_portions`], and after each step that has deleted keys, reports their total number and its revision.
 ///
 /// # Errors
 /// The same as any write. Earlier steps stay done.
 pub async fn delete_with_progress(
     client: &Client,
     mut span: KeySpan,
-    report: impl Fn(u64),
+    mut report: impl FnMut(u64, Revision),
 ) -> Result<(u64, Option<Revision>), Error> {
     let (mut count, mut revision) = (0, None);
     let (mut step_keys, mut tries_left) = (STEP_KEYS, 0);
@@ -60,7 +60,9 @@ pub async fn delete_with_progress(
                 span.from = end;
                 step_keys = STEP_KEYS.min(step_keys + step_keys.div_ceil(8));
                 tries_left = TRIES_FOR_ROOM;
-                report(count);
+                if deleted.count > 0 {
+                    report(count, deleted.revision);
+                }
             }
             // A transaction also limits the size of the values, which a listing of keys does not show.
             Err(Error::Rejected(failure)) if failure.code == ErrorCode::TooLarge && listed > 1 => {

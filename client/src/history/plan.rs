@@ -6,7 +6,8 @@ use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
-use raftkv_protocol::{ClusterId, DiffPage, ErrorCode, Failure, KeySpan, UndoPlan};
+use raftkv_protocol::internal::{UndoPlan, UndoSubject};
+use raftkv_protocol::{ClusterId, DiffPage, ErrorCode, Failure};
 use tempfile::SpooledTempFile;
 
 use crate::error::Error;
@@ -40,13 +41,13 @@ impl Plan {
     pub(super) async fn open(
         file: Option<Arc<File>>,
         cluster: Option<ClusterId>,
-        span: KeySpan,
+        subject: UndoSubject,
     ) -> Result<Plan, Error> {
         let storage: Box<dyn Storage> = match file {
             Some(file) => Box::new(file),
             None => Box::new(SpooledTempFile::new(MEMORY_BYTES)),
         };
-        let plan = blocking(move || UndoPlan::open(storage, cluster, &span)).await?;
+        let plan = blocking(move || UndoPlan::open(storage, cluster, &subject)).await?;
         Ok(Plan(Arc::new(Mutex::new(plan))))
     }
 
@@ -54,12 +55,12 @@ impl Plan {
         self.with(move |plan| plan.page(number, now_ms())).await
     }
 
-    /// Stores a page, unless a clone or a cancelled call has stored one with this number. Returns the stored
-    /// page.
-    pub(super) async fn store(&self, number: usize, page: DiffPage) -> Result<DiffPage, Error> {
+    /// Stores a page, unless a clone or a cancelled call has stored one with this number. Then it returns
+    /// that one.
+    pub(super) async fn store(&self, number: usize, page: DiffPage) -> Result<Option<DiffPage>, Error> {
         self.with(move |plan| match plan.page(number, now_ms())? {
-            Some(stored) => Ok(stored),
-            None => plan.push(&page, now_ms()).map(|()| page),
+            Some(stored) => Ok(Some(stored)),
+            None => plan.push(&page, now_ms()).map(|()| None),
         })
         .await
     }

@@ -1,11 +1,14 @@
 //! The format of a stored undo plan: [`MAGIC`], a record with the subject, and a record for each page.
 //! A record is its length and CRC-32C as little-endian `u32`, and a body in postcard.
+//!
+//! The subject is the cluster and the requested range. If the undo lists its revisions, they and the covered ranges follow.
 
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::UndoSubject;
 use crate::block::BlockFormat;
 use crate::{ClusterId, DiffPage, KeySpan};
 
@@ -29,8 +32,17 @@ impl<S: Read + Write + Seek> UndoPlan<S> {
     /// Starts a plan in empty storage, or continues the plan that it contains after the last complete page.
     ///
     /// # Errors
-    /// If the storage fails. `InvalidData` if it contains anything but a plan for this cluster and range.
-    pub fn open(mut storage: S, cluster: Option<ClusterId>, span: &KeySpan) -> io::Result<UndoPlan<S>> {
+    /// If the storage fails. `InvalidData` if it contains anything but a plan for this cluster and subject.
+    pub fn open(
+        mut storage: S,
+        cluster: Option<ClusterId>,
+        subject: &UndoSubject,
+    ) -> io::Result<UndoPlan<S>> {
+        let listed = subject
+            .revisions
+            .as_ref()
+            .map(|revisions| (revisions, &subject.spans));
+        let listed = listed.map(|listed| encode(&listed)).unwrap_or_default();
         let mut magic = Vec::new();
         storage.rewind()?;
         (&mut storage).take(MAGIC.len() as u64).read_to_end(&mut magic)?;
@@ -41,15 +53,22 @@ impl<S: Read + Write + Seek> UndoPlan<S> {
         };
         if magic.is_empty() {
             plan.storage.write_all(MAGIC)?;
-            plan.append(&(cluster, span))?;
+            plan.append(&[encode(&(cluster, &subject.span)), listed].concat())?;
             return Ok(plan);
         }
         if magic != MAGIC {
             return Err(invalid("the file is not the plan of an undo"));
         }
         match plan.read::<(Option<ClusterId>, KeySpan)>()? {
-            (other, _) if other != cluster => return Err(invalid("it belongs to another cluster")),
-            (_, other) if other != *span => return Err(invalid("it belongs to another key or prefix")),
+            ((other, _), _) if other != cluster => return Err(invalid("it belongs to another cluster")),
+            ((_, other), _) if other != subject.span => {
+                return Err(invalid("it belongs to another key or prefix"));
+            }
+            (_, other) if other != listed => {
+                return Err(invalid(
+                    "it belongs to other revisions, or to a user with other rights",
+                ));
+            }
             _ => {}
         }
         loop {
@@ -73,7 +92,7 @@ impl<S: Read + Write + Seek> UndoPlan<S> {
     /// If the storage fails.
     pub fn push(&mut self, page: &DiffPage, now_ms: u64) -> io::Result<()> {
         let offset = self.end;
-        self.append(&(now_ms, page))?;
+        self.append(&encode(&(now_ms, page)))?;
         self.offsets.push(offset);
         Ok(())
     }
@@ -87,7 +106,7 @@ impl<S: Read + Write + Seek> UndoPlan<S> {
             return Ok(None);
         };
         self.storage.seek(SeekFrom::Start(offset))?;
-        let (read_ms, mut page): (u64, DiffPage) = self.read()?;
+        let ((read_ms, mut page), _) = self.read::<(u64, DiffPage)>()?;
         let aged = |remaining_ms: u64| remaining_ms.saturating_sub(now_ms.saturating_sub(read_ms));
         for difference in &mut page.differences {
             difference.before_remaining_ms = difference.before_remaining_ms.map(aged);
@@ -96,21 +115,28 @@ impl<S: Read + Write + Seek> UndoPlan<S> {
         Ok(Some(page))
     }
 
-    fn append(&mut self, record: &impl Serialize) -> io::Result<()> {
-        let body = postcard::to_allocvec(record).expect("plain data always encodes");
-        let header = BLOCKS.header(&body).map_err(io::Error::other)?;
+    fn append(&mut self, body: &[u8]) -> io::Result<()> {
+        let header = BLOCKS.header(body).map_err(io::Error::other)?;
         self.storage.seek(SeekFrom::Start(self.end))?;
         self.storage.write_all(&header)?;
-        self.storage.write_all(&body)?;
+        self.storage.write_all(body)?;
         self.end = self.storage.stream_position()?;
         Ok(())
     }
 
-    fn read<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+    /// Reads the next record, and returns it with the rest of its body.
+    fn read<T: DeserializeOwned>(&mut self) -> io::Result<(T, Vec<u8>)> {
         let body = BLOCKS.read(&mut self.storage)?.ok();
-        let record = body.and_then(|body| postcard::from_bytes(&body).ok());
-        record.ok_or_else(|| invalid("the file is damaged"))
+        let record = body
+            .as_ref()
+            .and_then(|body| postcard::take_from_bytes(body).ok());
+        let (record, rest) = record.ok_or_else(|| invalid("the file is damaged"))?;
+        Ok((record, rest.to_vec()))
     }
+}
+
+fn encode(record: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(record).expect("plain data always encodes")
 }
 
 fn invalid(reason: &str) -> io::Error {
@@ -120,7 +146,7 @@ fn invalid(reason: &str) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Change, Difference, Revision};
+    use crate::{At, Change, Difference, Revision};
 
     fn page(remaining_ms: u64) -> DiffPage {
         let change = Change {
@@ -145,7 +171,34 @@ mod tests {
     }
 
     fn open(bytes: &[u8]) -> io::Result<UndoPlan<io::Cursor<Vec<u8>>>> {
-        UndoPlan::open(io::Cursor::new(bytes.to_vec()), None, &KeySpan::all())
+        let subject = UndoSubject::between(KeySpan::all(), At::Revision(Revision(2)), None);
+        UndoPlan::open(io::Cursor::new(bytes.to_vec()), None, &subject)
+    }
+
+    #[test]
+    fn a_plan_of_version_0_8_opens() {
+        let mut stored = MAGIC.to_vec();
+        // No cluster and all keys; then a page that was read at time 0, in which revision 3 has deleted `k`.
+        for body in [&[0, 0, 0][..], &[0, 2, 3, 1, 1, b'k', 0, 1, 9, 3, 0, 0, 0, 0, 0]] {
+            stored.extend(
+                [body.len() as u32, crc32c::crc32c(body)]
+                    .map(u32::to_le_bytes)
+                    .as_flattened(),
+            );
+            stored.extend(body);
+        }
+        assert_eq!(open(&stored).unwrap().page(0, 0).unwrap(), Some(page(9)));
+    }
+
+    #[test]
+    fn the_plan_of_listed_revisions_serves_only_them() {
+        let listed = |text: &str| UndoSubject::listed(KeySpan::all(), text.parse().unwrap()).unwrap();
+        let stored = UndoPlan::open(io::Cursor::new(Vec::new()), None, &listed("3,5"))
+            .unwrap()
+            .storage;
+        assert!(UndoPlan::open(stored.clone(), None, &listed("5,3")).is_ok());
+        assert!(UndoPlan::open(stored.clone(), None, &listed("3-5")).is_err());
+        assert!(open(stored.get_ref()).is_err());
     }
 
     #[test]

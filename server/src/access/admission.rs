@@ -6,13 +6,13 @@ mod new_ids;
 mod unlogged;
 
 use raftkv_protocol::internal::BACKUP_ROLE;
-use raftkv_protocol::internal::{Part, decode_inner};
+use raftkv_protocol::internal::{Part, decode_inner, whole_prefixes};
 use raftkv_protocol::{
     Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
     LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, decode_command,
 };
 
-use super::{Basis, Grants, prefixes};
+use super::{Basis, Grants};
 use crate::rights::{Need, keys_of};
 pub(crate) use leases::{Admitted, LeaseCheck, Observer};
 
@@ -326,7 +326,7 @@ impl Grants {
 fn alternatives(granted: &[KeySpan]) -> String {
     let quoted = granted
         .iter()
-        .flat_map(prefixes)
+        .flat_map(whole_prefixes)
         .map(|prefix| format!("\"{}\"", prefix.escape_ascii()));
     let mut named: Vec<String> = quoted.take(NAMED_PREFIXES + 1).collect();
     if let Some(more) = named.get_mut(NAMED_PREFIXES) {

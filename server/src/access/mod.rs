@@ -51,6 +51,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftkv_protocol::internal::whole_prefixes;
 use raftkv_protocol::{Guard, KeySpan, Owner};
 use raftkv_tls::access_file::TokenHolder;
 use raftkv_tls::token::TokenHash;
@@ -68,7 +69,7 @@ pub(crate) use problems::Problems;
 use shared_leases::SharedLeases;
 pub(crate) use users::{NodeAccess, Users, barrier};
 
-use crate::rights::{Rights, is_within, keys_of};
+use crate::rights::Rights;
 
 /// Name of an anonymous client in messages.
 const ANONYMOUS: &str = "a client without a token or certificate";
@@ -202,21 +203,12 @@ impl Grants {
     /// Prefixes that are granted for reading.
     #[must_use]
     pub fn read_prefixes(&self) -> Vec<Bytes> {
-        self.rights.reads.iter().flat_map(prefixes).collect()
+        self.rights.reads.iter().flat_map(whole_prefixes).collect()
     }
 
     /// Prefixes that are granted for writing.
     #[must_use]
     pub fn write_prefixes(&self) -> Vec<Bytes> {
-        self.rights.writes.iter().flat_map(prefixes).collect()
+        self.rights.writes.iter().flat_map(whole_prefixes).collect()
     }
-}
-
-/// Splits a span into the adjacent prefixes from which it was merged. A role can also grant parts of
-/// prefixes, which are left out.
-fn prefixes(span: &KeySpan) -> impl Iterator<Item = Bytes> {
-    std::iter::successors(Some(span.from.clone()), |prefix| {
-        KeySpan::prefix(prefix).to.filter(|next| span.contains(next))
-    })
-    .filter(|prefix| is_within(std::slice::from_ref(span), &keys_of(&KeySpan::prefix(prefix))))
 }

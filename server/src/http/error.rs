@@ -140,6 +140,11 @@ impl HttpError {
         }
     }
 
+    /// Does the client lack a right?
+    pub(super) fn is_denial(&self) -> bool {
+        self.body.code == ErrorCode::PermissionDenied.name()
+    }
+
     /// Can the same request succeed soon, and is it known that it was not executed?
     pub(super) fn is_passing(&self) -> bool {
         matches!(

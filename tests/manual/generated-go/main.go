@@ -34,7 +34,7 @@ func main() {
 	past := must(client.KeysAPI.GetKey(ctx).Key("app/colour").Revision(first).Execute())
 	changes := must(client.HistoryAPI.GetHistory(ctx).Key("app/colour").Execute()).Changes
 	prefix, apply := "app/", true
-	undone := must(client.HistoryAPI.Undo(ctx).Undo(api.Undo{Prefix: &prefix, ToRevision: first, Apply: &apply}).Execute())
+	undone := must(client.HistoryAPI.Undo(ctx).Undo(api.Undo{Prefix: &prefix, ToRevision: &first, Apply: &apply}).Execute())
 	listed := must(client.KeysAPI.ListKeys(ctx).Prefix(prefix).Execute()).Kvs[0]
 	status := must(client.NodeAPI.GetStatus(ctx).Execute())
 	fmt.Println(first > 1<<32, past.GetValue(), changes[0].Revision == second, undone.Restored, listed.GetValue(),

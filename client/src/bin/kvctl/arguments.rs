@@ -33,8 +33,7 @@ Exit codes:
   4  a condition does not hold (--if-revision, --if-absent, --guarded, or the
      conditions of a txn), the value is not a number, the lock was not acquired
      in time, or a change of members or users was refused; nothing was changed,
-     except by the else branch of a txn; or undo skipped keys that have changed
-     again
+     except by the else branch of a txn; or an undo cannot put back all keys
   5  the outcome of the write is unknown: read the key (or list the members)
      before trying again; or the lock was lost while the command ran; or
      an undo stopped halfway

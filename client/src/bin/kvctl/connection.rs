@@ -3,6 +3,7 @@
 pub(crate) mod each;
 pub(crate) mod lease_times;
 pub(crate) mod password;
+pub(crate) mod rights;
 
 use std::num::NonZeroUsize;
 use std::sync::OnceLock;

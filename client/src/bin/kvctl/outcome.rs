@@ -92,6 +92,8 @@ pub(crate) enum Trouble {
     Encoding(&'static str),
     #[error("{source}; use --in-portions to delete them in several steps, each at its own revision")]
     TooManyKeys { source: Error },
+    #[error("you may not read all of these keys, and an export leaves none out; you can export {prefixes}")]
+    PartlyReadable { prefixes: String },
     #[error("nothing to import: give a file, or lines on standard input")]
     NoLines,
     #[error(
@@ -199,6 +201,7 @@ fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
             | Trouble::NoTransaction
             | Trouble::Encoding(_)
             | Trouble::TooManyKeys { .. }
+            | Trouble::PartlyReadable { .. }
             | Trouble::NoLines
             | Trouble::NoGuard
             | Trouble::Command { .. }

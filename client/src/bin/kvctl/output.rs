@@ -1,9 +1,11 @@
 //! Formats of the answers on standard output.
 
+pub(crate) mod advice;
 pub(crate) mod copy;
 pub(crate) mod escape;
 pub(crate) mod limits;
 pub(crate) mod progress;
+pub(crate) mod spans;
 pub(crate) mod table;
 
 use std::ffi::OsStr;

@@ -227,7 +227,7 @@ pub(super) static CALLS: &[Call] = &[
             ("history", "undo"),
             Method::Post,
             "/v1/undo",
-            "Puts one page of keys back to an earlier revision. A dry run without apply.",
+            "Takes back changes, one transaction in each call. A dry run without apply.",
         )
     },
     Call {

@@ -42,26 +42,32 @@ documents! {
     request Undo<'n> {
         key: Option<Octets<'n>> = "The key.",
         prefix: Option<KeySpan> = "Instead of a key: all keys with this prefix.",
-        to_revision: u64 = "The revision whose state is restored.",
-        until_revision: Option<u64> = "The last revision to take back. Default: the latest.",
+        revisions: Option<&'n str> = "The revisions to take back, such as 7,9-12. They need no key or prefix.",
+        to_revision: Option<u64> = "Instead of revisions: the revision whose state is restored.",
+        until_revision: Option<u64> = "With to_revision: the last revision to take back. Default: the latest.",
         apply: Option<bool> = "Write the keys. Default: a dry run.",
-        force: Option<bool> = "Also overwrite keys that have changed again after until_revision.",
-        all: Option<bool> = "Confirms an empty prefix, which is otherwise refused with apply.",
+        force: Option<bool> = "Also overwrite keys that have changed again since.",
+        all: Option<bool> = "Confirms an empty prefix, which is otherwise refused with to_revision and apply.",
         cursor: Option<&'n str> = "The cursor of the previous page. All other fields must be the same.",
     }
     answer Undone<'a> {
         applied: bool = "False: this was a dry run.",
-        to_revision: u64 = "The revision whose state is restored.",
+        to_revision: u64 = "The revision before the first one that is taken back.",
         until_revision: u64 = "The last revision that is taken back.",
         revision: u64 = "The store's revision after this operation.",
+        revisions_written: Option<String> = "The revisions that this call has written. Pass them as revisions to take it back.",
         restored: u64 = "Number of keys of this page with the action restore.",
         deleted: u64 = "Number of keys of this page with the action delete.",
-        keys: Vec<UndoneKey<'a>> = "The keys that differ between the two revisions, in order.",
+        unrestored: u64 = "Number of keys of this page that a client has changed, and that are not put back.",
+        atomic: bool = "True if the whole undo fits into one transaction, and so into this page.",
+        limited: bool = "True if the undo covers only the ranges that the client may read and write.",
+        keys: Vec<UndoneKey<'a>> = "The keys that the revisions have changed, in order.",
         cursor: Nullable<String> = "Cursor of the next page; null: this is the last page.",
     }
     answer UndoneKey<'a> {
         key: Octets<'a> = "The key.",
         action: Text<UndoAction> = "restore or delete; for a skipped key none, conflict, leased or expired.",
-        forced: Option<bool> = "True if the action overwrites a change after until_revision.",
+        forced: Option<bool> = "True if the action overwrites a later change.",
+        unrestored: Option<bool> = "True if a client has changed the key, and it is not put back.",
     }
 }

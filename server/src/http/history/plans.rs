@@ -11,9 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{
-    DiffPage, ErrorCode, Failure, HistoryCursor, HistoryEpoch, KeySpan, Revision, UndoPlan,
-};
+use raftkv_protocol::internal::{UndoPlan, UndoSubject};
+use raftkv_protocol::{DiffPage, ErrorCode, Failure, HistoryEpoch};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
@@ -38,16 +37,14 @@ pub(crate) struct UndoPlans {
 /// The keys and revisions of an undo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subject {
-    pub(super) span: KeySpan,
-    pub(super) from: Revision,
-    pub(super) to: Revision,
+    pub(super) undo: UndoSubject,
+    pub(super) epoch: HistoryEpoch,
 }
 
 /// The pages of an undo, from some key to the end.
 #[derive(Debug)]
 pub(super) struct Plan {
     subject: Subject,
-    epoch: HistoryEpoch,
     /// The key of the cursor of each page; empty for the first page of the undo.
     starts: Vec<Bytes>,
     pages: Mutex<UndoPlan<File>>,
@@ -98,12 +95,7 @@ impl UndoPlans {
     }
 
     /// Starts an empty plan.
-    pub(super) async fn start(
-        &self,
-        owner: ClientKey,
-        subject: Subject,
-        epoch: HistoryEpoch,
-    ) -> Result<Plan, Failure> {
+    pub(super) async fn start(&self, owner: ClientKey, subject: Subject) -> Result<Plan, Failure> {
         let place = self.place(owner).ok_or_else(|| {
             let message = format!(
                 "this node holds {MAX_PLANS} unfinished undos, and this client has its share of them; nothing was \
@@ -112,11 +104,10 @@ impl UndoPlans {
             );
             Failure::new(ErrorCode::Overloaded, message)
         })?;
-        let (scratch, span) = (self.scratch.clone(), subject.span.clone());
-        let pages = blocking(move || UndoPlan::open(scratch.create()?, None, &span)).await?;
+        let (scratch, undo) = (self.scratch.clone(), subject.undo.clone());
+        let pages = blocking(move || UndoPlan::open(scratch.create()?, None, &undo)).await?;
         Ok(Plan {
             subject,
-            epoch,
             starts: Vec::new(),
             pages: Mutex::new(pages),
             created: Instant::now(),
@@ -125,19 +116,9 @@ impl UndoPlans {
         })
     }
 
-    /// Adds the page that was read with `cursor`.
-    pub(super) async fn extend(
-        &self,
-        mut plan: Plan,
-        cursor: Option<HistoryCursor>,
-        mut page: DiffPage,
-    ) -> Result<Plan, Failure> {
-        plan.starts
-            .push(cursor.map(|cursor| cursor.key).unwrap_or_default());
-        // Only the older values are written.
-        for newer in page.differences.iter_mut().flat_map(|one| &mut one.change.record) {
-            newer.value.clear();
-        }
+    /// Adds the page that begins at the key `start`.
+    pub(super) async fn extend(&self, mut plan: Plan, start: Bytes, page: DiffPage) -> Result<Plan, Failure> {
+        plan.starts.push(start);
         let scratch = self.scratch.clone();
         blocking(move || {
             scratch.check_room()?;
@@ -159,16 +140,12 @@ impl UndoPlans {
         plan
     }
 
-    /// The plan that contains the page of a cursor.
-    pub(super) fn find(&self, subject: &Subject, cursor: Option<&HistoryCursor>) -> Option<Arc<Plan>> {
-        let contains = |plan: &Plan| match cursor {
-            Some(cursor) => plan.epoch == cursor.epoch && plan.starts[0] <= cursor.key,
-            None => plan.starts[0].is_empty(),
-        };
+    /// The plan that contains the page that begins at the key `start`.
+    pub(super) fn find(&self, subject: &Subject, start: &Bytes) -> Option<Arc<Plan>> {
         let plans = lock(&self.complete);
         plans
             .iter()
-            .find(|plan| plan.subject == *subject && contains(plan))
+            .find(|plan| plan.subject == *subject && plan.starts[0] <= start)
             .cloned()
     }
 
@@ -185,10 +162,9 @@ impl UndoPlans {
 }
 
 impl Plan {
-    /// Reads the page of a cursor that the plan contains.
-    pub(super) async fn page(self: Arc<Self>, cursor: Option<HistoryCursor>) -> Result<DiffPage, Failure> {
+    /// Reads the page that begins at a key which the plan contains.
+    pub(super) async fn page(self: Arc<Self>, key: Bytes) -> Result<DiffPage, Failure> {
         self.used.notify_one();
-        let key = cursor.map(|cursor| cursor.key).unwrap_or_default();
         let number = self.starts.partition_point(|start| *start <= key) - 1;
         let page = blocking(move || lock(&self.pages).page(number, self.age_ms())).await?;
         let mut page = page.expect("each start has a page");

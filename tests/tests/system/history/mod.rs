@@ -155,7 +155,7 @@ fn the_library_restores_more_than_one_transaction_holds() {
             .await
             .expect("written");
         let mut good = Revision(0);
-        for key in ["k/large1", "k/large2"] {
+        for key in ["k/large1", "k/large2", "k/large3", "k/large4"] {
             good = client.set(key, vec![0xff; 2 << 20]).await.expect("written");
         }
         client.delete_prefix("k/").await.expect("deleted");
@@ -167,7 +167,7 @@ fn the_library_restores_more_than_one_transaction_holds() {
             assert!(page.keys.iter().all(|(_, action)| *action == UndoAction::Restore));
             sizes.push(page.keys.len());
         }
-        assert_eq!(sizes, [1000, 1000, 100, 1, 1]);
+        assert_eq!(sizes, [2103, 1]);
         let left = diff().next_page().await.expect("read").expect("a page");
         assert_eq!((left.differences.len(), left.cursor), (0, None));
 

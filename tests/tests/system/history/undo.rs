@@ -1,6 +1,9 @@
-//! Undo with leases and times to live, and the output of kvctl. The submodule tests undos of several pages.
+//! Undo with leases and times to live, and the output of kvctl. The submodules test lists of revisions, users with
+//! few rights, and undos of several transactions.
 
+mod few_rights;
 mod large;
+mod revisions;
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -8,7 +11,8 @@ use std::process::{Command, Stdio};
 use raftkv_client::connection::Connection;
 use raftkv_client::{KeySpan, Revision, UndoAction};
 use raftkv_harness::{Binaries, Cluster, PATIENCE, Printed, eventually, ok};
-use raftkv_protocol::{Limits, RequestId, UndoOptions, UndoStep};
+use raftkv_protocol::internal::{Exchange, UndoCapacity, UndoOptions, UndoStep, UndoSubject};
+use raftkv_protocol::{At, Limits, Request, RequestId};
 use serde_json::{Value, json};
 
 use crate::client::{client, run};
@@ -108,47 +112,79 @@ fn no_key_is_taken_from_a_lease() {
     assert_eq!(read(&cluster, 0, "/status")["revision"], last);
 }
 
+/// Takes back all keys. `interfere` runs before each transaction that writes, with its number. Returns the actions, and
+/// the revisions that the undo has written.
+fn undo_beside(cluster: &Cluster, force: Force, interfere: impl Fn(u32)) -> (Vec<UndoAction>, String) {
+    run(async {
+        let page = client(cluster)
+            .diff(KeySpan::all(), Revision(1))
+            .next_page()
+            .await;
+        let differences = page.expect("read").expect("a page").differences;
+        let subject = UndoSubject::between(KeySpan::all(), At::Revision(Revision(1)), None);
+        let (apply, force) = (true, matches!(force, Force::Yes));
+        let capacity = UndoCapacity::new(None, Limits::default());
+        let mut step = UndoStep::new(UndoOptions { apply, force }, capacity, &subject, &differences);
+        let address = cluster.endpoints()[0].as_str().into();
+        let mut connection = Connection::open(address, None, PATIENCE)
+            .await
+            .expect("a connection");
+        let (mut ids, mut attempts) = (1.., 1..);
+        while let Some(request) = step.request().expect("it is small") {
+            if matches!(&request, Request::Write(command) if !command.only_reads()) {
+                interfere(attempts.next().expect("a number"));
+            }
+            let id = RequestId(ids.next().expect("a number"));
+            connection.enqueue(id, PATIENCE, &request).expect("it is small");
+            let (_, response) = loop {
+                match connection.next_response().expect("a valid answer") {
+                    Some(response) => break response,
+                    None => connection.drive().await.expect("an open connection"),
+                };
+            };
+            step.accept(&response.outcome.expect("success"))
+                .expect("the right answer");
+        }
+        let actions = step.effects().iter().map(|effect| effect.action);
+        (actions.collect(), step.written().to_string())
+    })
+}
+
 #[test]
 fn a_change_between_check_and_write_is_noticed() {
-    for (force, expected) in [(false, UndoAction::Conflict), (true, UndoAction::Delete)] {
+    for (force, expected) in [
+        (Force::No, UndoAction::Conflict),
+        (Force::Yes, UndoAction::Delete),
+    ] {
         let cluster = start_nodes(1);
-        cluster.set(0, "a", "");
-        cluster.set(0, "b", "");
-        run(async {
-            let page = client(&cluster)
-                .diff(KeySpan::all(), Revision(1))
-                .next_page()
-                .await;
-            let differences = page.expect("read").expect("a page").differences;
-            let mut step = UndoStep::new(UndoOptions { apply: true, force }, &differences);
-            while let Some(request) = step.request(&Limits::default()).expect("it is small") {
-                if step.is_writing() {
-                    set(&cluster, "a", "holder", lease(&cluster));
-                    cluster.set(0, "b", "later");
-                }
-                let address = cluster.endpoints()[0].as_str().into();
-                let mut connection = Connection::open(address, None, PATIENCE)
-                    .await
-                    .expect("a connection");
-                connection
-                    .enqueue(RequestId(1), PATIENCE, &request)
-                    .expect("it is small");
-                let (_, response) = loop {
-                    match connection.next_response().expect("a valid answer") {
-                        Some(response) => break response,
-                        None => connection.drive().await.expect("an open connection"),
-                    };
-                };
-                step.accept(&response.outcome.expect("success"))
-                    .expect("the right answer");
+        for key in ["a", "b", "c"] {
+            cluster.set(0, key, "");
+        }
+        let (actions, written) = undo_beside(&cluster, force, |attempt| {
+            if attempt == 1 {
+                set(&cluster, "a", "holder", lease(&cluster));
+                cluster.set(0, "b", "later");
             }
-            assert_eq!(
-                step.into_effects(),
-                [(UndoAction::Leased, false), (expected, false)]
-            );
         });
+        assert_eq!(actions, [UndoAction::Leased, expected, UndoAction::Delete]);
+        assert_eq!(written, "7");
         assert_eq!(cluster.get(0, "a").body["value"], "holder");
     }
+}
+
+#[test]
+fn busy_clients_neither_split_an_undo_nor_hold_it_up() {
+    let cluster = start_nodes(1);
+    for key in ["1", "2", "3", "4", "heartbeat"] {
+        cluster.set(0, key, "");
+    }
+    let (actions, written) = undo_beside(&cluster, Force::No, |attempt| {
+        cluster.set(0, "heartbeat", "");
+        cluster.set(0, &attempt.to_string(), "later");
+    });
+    let (conflict, delete) = (UndoAction::Conflict, UndoAction::Delete);
+    assert_eq!(actions, [conflict, conflict, conflict, delete, delete]);
+    assert_eq!(written, "13");
 }
 
 #[test]

@@ -33,7 +33,10 @@ fn import_reads_text_as_it_is_saved() {
     let exported = ok(kvctl.run(&["export"]));
     let import = |text: &[u8]| kvctl.run_with_input(&["import"], text);
     let whole = import(exported.as_bytes());
-    assert_eq!(whole.stderr, "", "{whole:?}");
+    assert!(
+        whole.stderr.lines().count() == 1 && whole.stderr.contains("to take this back"),
+        "{whole:?}"
+    );
 
     let saved_by_notepad = format!("\u{feff}{}", exported.replace('\n', "\r\n"));
     assert_eq!(ok(import(saved_by_notepad.as_bytes())), "imported 2 keys\n");

@@ -104,7 +104,7 @@ fn certificates_and_tokens_identify_a_client_of_https() {
     ok(with(None, "set a/1 v --token rkv_alice"));
     assert_fails(&with(None, "history c/ --prefix --token rkv_alice"), 2, "may not");
     assert_eq!(ok(with(None, "du a/ --token rkv_alice")), "4 B  1  a/1\n");
-    assert_fails(&with(None, "du --token rkv_alice"), 2, "may not");
+    assert_fails(&with(None, "du c/ --token rkv_alice"), 2, "may not");
     assert_fails(&with(None, "get a/1 --token rkv_wrong"), 2, "token");
     assert_eq!(with(None, "get a/1").code, Some(2));
     assert!(ok(with(None, "history -p a/ --token rkv_alice")).contains("by alice"));
@@ -172,11 +172,7 @@ fn the_history_of_a_prefix_has_every_change_and_undo_takes_back_the_last_of_a_ke
     );
     assert!(ok(run("history -p p/")).contains("  - 1\n  + 2\n"));
 
-    assert!(
-        run("undo p/a")
-            .stderr
-            .contains("undo p/a --to 5 --until 6 --apply")
-    );
+    assert!(run("undo p/a").stderr.contains("undo p/a --revision 6 --apply"));
     assert_eq!(run("get p/a").code, Some(1));
     ok(run("undo p/a --apply"));
     assert_eq!(ok(run("get p/ --prefix")), "p/a\t2\n");

@@ -240,7 +240,10 @@ fn commands_of_other_stores_get_a_hint() {
 fn progress_is_one_short_line_on_a_terminal_only() {
     let (cluster, kvctl) = start();
     import(&kvctl, (0..100).map(|number| format!("k/{number}")));
-    assert_eq!(run(&kvctl, "delete -p k/1 --in-portions").stderr, "");
+    assert_eq!(
+        run(&kvctl, "delete -p k/1 --in-portions").stderr,
+        "kvctl: to take this back, use kvctl undo --revision 3 --apply\n"
+    );
     for (line, shown) in [
         ("export", "/89 keys"),
         ("backup -", "B/s"),

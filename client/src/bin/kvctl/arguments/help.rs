@@ -20,7 +20,7 @@ pub(crate) const LAYOUT: HelpLayout = HelpLayout {
             "kvctl get",
             "prefix from to limit keys-only count-only at-revision ago",
         ),
-        ("kvctl undo", "prefix ago to until apply force"),
+        ("kvctl undo", "revision prefix ago to until apply force"),
         (
             "kvctl migrate",
             "from-etcd etcd-ca etcd-cert etcd-key etcd-user prefix finish",

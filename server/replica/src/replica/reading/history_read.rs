@@ -138,12 +138,14 @@ impl HistoryRead {
         let now_us = core.log_time_now_us(now);
         let remaining_ms = |stored: &Stored| Some(stored.deadline_us?.saturating_sub(now_us) / 1000);
         let record = |stored: &Stored| stored.record().expect("the lineage is resolved in a page");
-        let change = |Changed { after, .. }: &Changed| {
+        let change = |Changed { before, after, .. }: &Changed| {
             let origin = found.origins.get(&after.mod_revision());
+            let times_us = origin.zip(before.as_ref().and_then(|before| before.deadline_us));
+            let had_expired = times_us.is_some_and(|(origin, deadline_us)| deadline_us <= origin.log_time_us);
             Change {
                 revision: after.mod_revision(),
                 record: after.live().map(record),
-                remaining_ms: after.live().and_then(remaining_ms),
+                remaining_ms: after.live().map_or(had_expired.then_some(0), remaining_ms),
                 time_us: origin.and_then(|origin| core.store.wall_clock().wall_at(origin.log_time_us)),
                 author: origin.and_then(|origin| origin.author.clone()),
             }

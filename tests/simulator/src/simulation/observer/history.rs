@@ -237,7 +237,11 @@ impl Observer {
         let found = Vec::from_iter(page.differences.iter().map(place));
         check_items(&found, &expected, page.cursor.is_none())?;
         for one in &page.differences {
-            self.check_change(&one.key, &one.change)?;
+            // A deletion says if the older record had expired by then.
+            let is_expiry = one.change.record.is_none() && one.before_remaining_ms == Some(0);
+            let mut change = one.change.clone();
+            change.remaining_ms.take_if(|ms| is_expiry && *ms == 0);
+            self.check_change(&one.key, &change)?;
             let at = if is_diff { from } else { one.change.revision.0 - 1 };
             let expected = self.model.record_at(&one.key, at);
             if one.before != expected {

@@ -1,4 +1,4 @@
-//! An undo of several pages finishes without history, or is refused before its first write.
+//! An undo of several transactions finishes without history, or is refused before its first write.
 
 use std::fs;
 use std::io::Read;
@@ -15,12 +15,12 @@ use crate::client::{client, run};
 use crate::history::{read, write};
 use crate::{start_nodes, start_nodes_with};
 
-/// Enough keys for three pages.
-const KEYS: u64 = 700;
+/// Enough keys for three transactions, which have each key twice.
+const KEYS: u64 = 2600;
 
 /// Creates the keys at revision 2. They are so long that the output for one page does not fit into a pipe.
 fn creation() -> Value {
-    let put = |number| json!({"put": {"key": format!("p/{number:03}{}", "x".repeat(3000)), "value": "old"}});
+    let put = |number| json!({"put": {"key": format!("p/{number:04}{}", "x".repeat(3000)), "value": "old"}});
     json!({ "then": (0..KEYS).map(put).collect::<Value>() })
 }
 
@@ -95,9 +95,43 @@ fn http_finishes_without_history_also_after_a_lost_answer_and_on_another_node() 
 }
 
 #[test]
+fn the_way_back_of_a_large_undo_names_only_its_own_revisions() {
+    let cluster = emptied(1);
+    let dry = shell(&cluster, "kvctl undo --revision 3 --keys-only");
+    assert!(
+        dry.stderr.contains("does not fit into one transaction"),
+        "{}",
+        dry.stderr
+    );
+    let over_http = write(&cluster, "/v1/undo", &json!({"revisions": "3"}));
+    assert!(over_http["atomic"] == false && over_http["cursor"].is_string());
+
+    let child = start_undo(&cluster, "");
+    cluster.set(0, "p/other", "kept");
+    let output = child.wait_with_output().expect("it ends");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(advice(&message), "kvctl undo --revision 4,6-7 --apply\n");
+    ok(shell(&cluster, advice(&message)));
+    assert_eq!(ok(shell(&cluster, "kvctl ls p/")), "p/other\n");
+
+    let (mut body, mut written) = (json!({"revisions": "8,9-10", "apply": true}), Vec::new());
+    while written.is_empty() || body["cursor"].is_string() {
+        let page = write(&cluster, "/v1/undo", &body);
+        written.push(page["revisions_written"].clone());
+        body["cursor"] = page["cursor"].clone();
+        compact(&cluster);
+    }
+    assert_eq!(
+        (written, count(&cluster)),
+        (["11", "13", "15"].map(Value::from).into(), KEYS + 1)
+    );
+}
+
+#[test]
 fn a_node_keeps_eight_plans() {
     let cluster = start_nodes(1);
-    let puts = (0..1001).map(|number| json!({"put": {"key": format!("12345678/{number}"), "value": ""}}));
+    let puts =
+        (0..KEYS / 2).map(|number| json!({"put": {"key": format!("12345678/{number:3500}"), "value": ""}}));
     write(&cluster, "/v1/txn", &json!({ "then": puts.collect::<Value>() }));
     for length in 0..=8 {
         let body = json!({"prefix": "12345678"[..length], "to_revision": 1, "until_revision": 2, "apply": true, "all": true});
@@ -119,6 +153,10 @@ fn an_interrupted_kvctl_names_the_command_that_finishes_without_history() {
         message.contains(&format!("after restoring {} keys", count(&cluster))),
         "{message}"
     );
+    assert!(
+        message.contains("to take this back, use kvctl undo --revision 4"),
+        "{message}"
+    );
     ok(shell(&cluster, advice(&message)));
     assert_eq!(count(&cluster), KEYS);
     assert_eq!(ok(shell(&cluster, "find . -maxdepth 1 -name 'kvctl-undo-*'")), "");
@@ -138,6 +176,7 @@ fn the_plan_of_a_killed_kvctl_serves_only_the_same_undo() {
         ("-p p/ --to 2 --plan missing/plan", "cannot write missing/plan"),
         ("-p p/ --to 1 --plan plan", "from revision 3 to 2"),
         ("-p q/ --to 2 --plan plan", "another key or prefix"),
+        ("-p p/ --revision 3 --plan plan", "other revisions"),
         (&elsewhere, "another cluster"),
     ] {
         let refused = shell(&cluster, &format!("kvctl undo --apply {flags}"));
@@ -154,7 +193,7 @@ fn the_plan_of_a_killed_kvctl_serves_only_the_same_undo() {
 #[test]
 fn permissions_are_checked_before_the_first_write_and_for_each_use_of_a_plan() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    let mut rules = "ops admin\napp read p/\napp write p/0 p/1 p/2 p/3\n* read q/\n".to_owned();
+    let mut rules = "ops admin\napp read p/\napp write p/0 p/1\n* read q/\n".to_owned();
     for name in ["app", "ops"] {
         rules += &format!(
             "{name} token {}\n",
@@ -174,7 +213,7 @@ fn permissions_are_checked_before_the_first_write_and_for_each_use_of_a_plan() {
     assert_eq!(status("app", "/v1/undo", &body), 403);
     let refused = shell(&cluster, "kvctl undo --token rkv_app -p p/ --to 1 --apply");
     assert!(
-        refused.stderr.contains("may not write the key \"p/400"),
+        refused.stderr.contains("may not write the key \"p/2000"),
         "{refused:?}"
     );
     assert_eq!(read(&cluster, 0, "/status")["revision"], 2);

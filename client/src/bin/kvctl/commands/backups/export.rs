@@ -5,16 +5,19 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::Args;
-use raftkv_client::{Client, KeySpan, KeyValue, Lifetime, Range, Revision};
+use raftkv_client::{Client, Error, KeySpan, KeyValue, Lifetime, Range, Revision};
+use raftkv_protocol::internal::{shell_word, whole_prefixes};
 use serde_json::json;
 
 use super::archive::confirm_outside_data;
 use crate::connection::Options;
+use crate::connection::rights::readable_parts;
 use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::copy::Copy;
-use crate::output::{self, progress};
+use crate::output::{self, progress, spans};
 
 /// Fields of the first and the last line of an export. Each holds an object, in which `import` ignores unknown
 /// fields. An input that has the first line must have the last one too.
@@ -30,6 +33,8 @@ pub(crate) const TTL: &str = "ttl_seconds";
 /// as base64, in key_base64 and value_base64. A key with a time to live has ttl_seconds, the remaining time,
 /// and a key that is attached to a lease has its id in lease. The first line, {"start":{...}}, and the last one,
 /// {"end":{...}}, let import notice that a part of the file is missing.
+///
+/// An export always has its whole range. If you may read only a part, it is refused, and names the prefixes that you can export.
 ///
 /// Example: kvctl export --prefix config/ config.jsonl
 #[derive(Args, Debug)]
@@ -62,16 +67,34 @@ impl Export {
             confirm_outside_data(file)?;
         }
         let client = options.client()?;
+        match self.export(&client, options).await {
+            Err(Trouble::Client(error)) => Err(self.explained(&client, error).await),
+            outcome => outcome,
+        }
+    }
+
+    /// Adds the prefixes that the client can export, if it lacks the rights for a part of the range. An export of only
+    /// that part would pass for a complete copy.
+    async fn explained(&self, client: &Client, source: Error) -> Trouble {
+        let parts = readable_parts(client, self.span(), &source).await;
+        let flag = |prefix: Bytes| format!("--prefix {}", shell_word(output::as_argument(&prefix)));
+        match spans::listed(parts.iter().flat_map(whole_prefixes).map(flag)) {
+            prefixes if prefixes.is_empty() => source.into(),
+            prefixes => Trouble::PartlyReadable { prefixes },
+        }
+    }
+
+    async fn export(&self, client: &Client, options: &Options) -> Result<Outcome, Trouble> {
         // Counting scans the range in the cluster, so it is done only if a terminal shows the progress.
         let count = match io::stderr().is_terminal() {
             true => {
                 let _shown = progress::activity("counting keys");
-                Some(self.range(&client, options).count().await?)
+                Some(self.range(client, options).count().await?)
             }
             false => None,
         };
         let bar = progress::keys(count);
-        let mut listing = self.range(&client, options).with_lifetimes().stream();
+        let mut listing = self.range(client, options).with_lifetimes().stream();
         // The file is created only when the cluster has answered.
         let mut next = listing.next_with_lifetime().await.transpose()?;
         if matches!(next, Some((_, Lifetime::Unknown))) && !self.force {
@@ -106,9 +129,12 @@ impl Export {
         Ok(Outcome::Done)
     }
 
+    fn span(&self) -> KeySpan {
+        KeySpan::prefix(self.prefix.as_encoded_bytes())
+    }
+
     fn range<'a>(&self, client: &'a Client, options: &Options) -> Range<'a> {
-        let span = KeySpan::prefix(&output::argument_bytes(&self.prefix));
-        let range = client.range(span).consistency(options.consistency.into());
+        let range = client.range(self.span()).consistency(options.consistency.into());
         match self.at_revision {
             Some(revision) => range.at_revision(Revision(revision)),
             None => range,

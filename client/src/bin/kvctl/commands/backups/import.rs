@@ -31,7 +31,7 @@ use super::encryption::KeyFiles;
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble, counted};
-use crate::output::{self, Format, progress};
+use crate::output::{self, Format, advice, progress};
 
 /// Set keys from JSON: the output of export, consul kv export or etcdctl get -w json
 ///
@@ -40,7 +40,8 @@ use crate::output::{self, Format, progress};
 /// $TMPDIR meanwhile.
 ///
 /// Keys are set in the order of the input, up to 500 in a transaction. If a transaction fails, the error
-/// names its first line; all keys before that line were set, and the import can be run again.
+/// names its first line; all keys before that line were set, and the import can be run again. The command that takes back
+/// its writes follows on standard error.
 ///
 /// A time to live (ttl_seconds, remaining_seconds or ttl) starts with the import. A key with a lease is attached
 /// to it if this cluster has that lease, and otherwise gets its time to live. If it has none, the import needs
@@ -91,7 +92,8 @@ impl Import {
         self.judge(&at_end)?;
         let mut writer = Writer::new(self, options.lasting_client()?, options.output);
         writer.check(&survey).await?;
-        self.copy((input, decoder), survey.records, &mut writer).await?;
+        let copied = self.copy((input, decoder), survey.records, &mut writer).await;
+        copied.inspect_err(|_| advice::way_back(&writer.written))?;
         for note in at_end.notes() {
             eprintln!("kvctl: {note}");
         }
@@ -100,6 +102,7 @@ impl Import {
             Some(preview) => output::write(preview.end(&writer.counts).as_bytes())?,
             None => output::write_change(&printed(options.output, &writer.counts))?,
         }
+        advice::way_back(&writer.written);
         Ok(Outcome::Done)
     }
 

@@ -27,6 +27,7 @@ const OLDEST_ATTEMPTS: usize = 3;
 ///
 /// Example: kvctl diff --prefix app/ --ago 10m
 #[derive(Args, Debug)]
+#[command(group(ArgGroup::new("keys").args(["key", "prefix"]).required(true)))]
 #[command(group(ArgGroup::new("older").args(["from", "ago"]).required(true)))]
 pub(crate) struct Diff {
     #[command(flatten)]
@@ -44,7 +45,6 @@ pub(crate) struct Diff {
 
 /// Arguments that `diff` and `undo` share.
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("keys").args(["key", "prefix"]).required(true)))]
 pub(super) struct Compared {
     /// A single key; put -- before a key that begins with a dash
     #[arg(allow_negative_numbers = true)]
@@ -53,7 +53,7 @@ pub(super) struct Compared {
     #[arg(short, long, value_name = "PREFIX", requires = "older")]
     pub(super) prefix: Option<OsString>,
     /// Instead of the older revision: the state of this long ago, such as 10m
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, requires = "keys")]
     pub(super) ago: Option<Duration>,
     /// In text output, print one line per key without its values
     #[arg(long)]

@@ -1,7 +1,7 @@
 //! `kvctl undo`
 
-mod advice;
 mod plan_file;
+mod summary;
 mod totals;
 
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use std::pin::pin;
 
 use clap::{ArgGroup, Args};
 use raftkv_client::{
-    Applied, Client, Difference, ErrorCode, KeySpan, Lifetime, Revision, UndoAction, UndoPage,
+    Applied, Client, Difference, KeySpan, Lifetime, Revision, Revisions, UndoAction, UndoPage,
 };
 use raftkv_protocol::internal::shell_word;
 use serde_json::json;
@@ -21,31 +21,37 @@ use crate::connection::Options;
 use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
-use crate::output::{self, Format, progress};
+use crate::output::{Format, advice, progress};
 use crate::running::signals::{Asked, Signals};
 use plan_file::PlanFile;
 use totals::Totals;
 
-/// Put keys back to their state at an earlier revision
+/// Take back changes, or put keys back to an earlier state
 ///
-/// For a single key without --to and --ago, this takes back its last change.
+/// --revision takes back what these revisions have changed, and nothing else. --to and --ago take back all later changes
+/// of a key or prefix. With only a key, this takes back the last write that has changed it.
 ///
-/// Without --apply this is a dry run: it prints the changes that it would make, and the command that makes
-/// them. Keys that have changed again after --until, and keys of leases, are skipped, and the exit code is 4.
-/// Values whose time to live has passed are skipped too.
+/// Without --apply this is a dry run: it prints the changes that it would make, and the command that makes them. It
+/// skips keys that have changed again since, keys of leases, and values whose time to live has passed. The exit code
+/// is 4 if that leaves a client's change in place.
 ///
-/// All older values are read into a plan before the first write. Then up to 1,000 keys or 1 MiB are written in
-/// one transaction. An undo that stops prints the command that completes it; a complete one prints the command
-/// that takes it back.
+/// An undo of up to about 25,000 keys or 8 MiB writes one revision. A larger one first reads all older values into a plan.
+/// An undo that stops prints the command that completes it; a complete one prints the command that takes it back.
 ///
-/// Example: kvctl undo --prefix app/ --to 41
+/// Example: kvctl undo --revision 42
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("older").args(["to", "ago"])))]
+#[command(group(ArgGroup::new("keys").args(["key", "prefix"])))]
+#[command(group(ArgGroup::new("older").args(["revision", "to", "ago"])))]
+#[command(group(ArgGroup::new("what").args(["key", "prefix", "revision"]).required(true).multiple(true)))]
 pub(crate) struct Undo {
     #[command(flatten)]
     compared: Compared,
+    /// Take back the changes of this revision, or of a list such as 7,9-12. Without a key or prefix: in all keys that you
+    /// may read and write
+    #[arg(long, value_name = "REVISIONS", conflicts_with = "until", value_parser = parse_revisions)]
+    revision: Option<Revisions>,
     /// Revision whose state is restored
-    #[arg(long, value_name = "REVISION")]
+    #[arg(long, value_name = "REVISION", requires = "keys")]
     to: Option<u64>,
     /// Last revision to take back. Default: the latest
     #[arg(long, value_name = "REVISION")]
@@ -53,10 +59,10 @@ pub(crate) struct Undo {
     /// Write the keys. Default: a dry run
     #[arg(long)]
     apply: bool,
-    /// Also overwrite keys that have changed again after --until
+    /// Also overwrite keys that have changed again since
     #[arg(long)]
     force: bool,
-    /// Confirm the undo of all keys, when the prefix is empty
+    /// Confirm --to or --ago for all keys, when the prefix is empty
     #[arg(long)]
     all: bool,
     /// Keep the plan in this file until the undo is complete, or use the plan that it contains. Default: a new
@@ -65,12 +71,19 @@ pub(crate) struct Undo {
     plan: Option<PathBuf>,
 }
 
+/// The changes that an undo takes back.
+#[derive(Clone)]
+enum Changes {
+    Listed(Revisions),
+    /// The revisions of `--to` and `--until`. Without the first one, `--ago` was given.
+    Between(Option<u64>, Option<u64>),
+}
+
 /// State of one run of the command.
 struct Run<'a> {
     arguments: &'a Undo,
     client: &'a Client,
-    /// Revisions of `--to` and `--until`.
-    revisions: (Option<u64>, Option<u64>),
+    changes: Changes,
     format: Format,
     report: Report,
     totals: Totals,
@@ -83,13 +96,10 @@ impl Undo {
             true => options.lasting_client()?,
             false => options.client()?,
         };
-        let Some(revisions) = self.revisions(&client).await? else {
-            return Ok(Outcome::NotFound);
-        };
         let mut run = Run {
             arguments: self,
             client: &client,
-            revisions,
+            changes: self.changes(&client).await?,
             format: options.output,
             report: Report::new(options.output, "keys", &["KEY", "ACTION", "VALUE"]),
             totals: Totals::default(),
@@ -101,34 +111,33 @@ impl Undo {
         run.finish().await
     }
 
-    /// Returns the revisions of the flags, or those around the last change of the key; `None` if history has none.
-    async fn revisions(&self, client: &Client) -> Result<Option<(Option<u64>, Option<u64>)>, Trouble> {
-        let (Some(key), None, None) = (&self.compared.key, self.to, self.compared.ago) else {
-            return Ok(Some((self.to, self.until)));
-        };
-        let mut history = client.history(self.compared.span()?.from).page_size(1);
-        if let Some(until) = self.until {
-            history = history.until(Revision(until));
+    /// Returns the changes that the flags name, or else the last change of the key.
+    async fn changes(&self, client: &Client) -> Result<Changes, Trouble> {
+        if let Some(revisions) = &self.revision {
+            return Ok(Changes::Listed(revisions.clone()));
         }
-        let page = history.next_page().await?.expect("a history has a first page");
-        let last = page.changes.first().map(|change| change.revision);
-        let last = last.filter(|last| *last > page.oldest);
-        if last.is_none() {
-            eprintln!(
-                "kvctl: the key {key:?} has not changed since revision {}, where history begins",
-                page.oldest
-            );
+        if self.to.is_some() || self.compared.ago.is_some() {
+            return Ok(Changes::Between(self.to, self.until));
         }
-        Ok(last.map(|last| (Some(last.0 - 1), Some(last.0))))
+        let last = client.last_change(self.compared.span()?.from, self.until.map(Revision));
+        Ok(Changes::Listed(last.await?.into()))
     }
 
-    /// The command for the same keys with these revisions and further flags.
-    fn command(&self, (to, until): (u64, u64), flags: &str) -> String {
-        let start = advice::program(std::env::args_os()) + " undo";
-        let all = if self.all { " --all" } else { "" };
-        let flags = format!("--to {to} --until {until}{all}{flags}");
+    /// The command for the same keys with these changes and further flags.
+    fn command(&self, changes: &Changes, flags: &str) -> String {
+        let start = advice::program() + " undo";
+        let flags = match changes {
+            Changes::Listed(revisions) => format!("--revision {revisions}{flags}"),
+            Changes::Between(to, until) => {
+                let [to, until] = [to, until].map(|revision| revision.expect("the first page has fixed it"));
+                let all = if self.all { " --all" } else { "" };
+                format!("--to {to} --until {until}{all}{flags}")
+            }
+        };
         let Compared { key, prefix, .. } = &self.compared;
-        let word = key.as_deref().or(prefix.as_deref()).unwrap_or_default();
+        let Some(word) = key.as_deref().or(prefix.as_deref()) else {
+            return format!("{start} {flags}");
+        };
         match (key, word.as_encoded_bytes().starts_with(b"-"), shell_word(word)) {
             (Some(_), false, key) => format!("{start} {key} {flags}"),
             (Some(_), true, key) => format!("{start} {flags} -- {key}"),
@@ -147,13 +156,17 @@ impl Undo {
 }
 
 impl<'a> Run<'a> {
-    fn dry_run(&self, revisions: (Option<u64>, Option<u64>)) -> Result<raftkv_client::Undo<'a>, Trouble> {
-        let diff = self.arguments.compared.diff(self.client, revisions)?;
-        Ok(diff.undo().all().force(self.arguments.force))
+    fn dry_run(&self) -> Result<raftkv_client::Undo<'a>, Trouble> {
+        let compared = &self.arguments.compared;
+        let undo = match &self.changes {
+            Changes::Listed(revisions) => self.client.undo(compared.span()?, revisions.clone()),
+            Changes::Between(to, until) => compared.diff(self.client, (*to, *until))?.undo().all(),
+        };
+        Ok(undo.force(self.arguments.force))
     }
 
     async fn preview(&mut self) -> Result<(), Trouble> {
-        let mut undo = self.dry_run(self.revisions)?;
+        let mut undo = self.dry_run()?;
         let bar = progress::keys(None);
         let shows_values = self.format == Format::Text && !self.arguments.compared.keys_only;
         while let Some(page) = undo.next_page().await? {
@@ -194,18 +207,19 @@ impl<'a> Run<'a> {
         Ok(values::difference(current.as_ref(), before) + &lifetimes.unwrap_or_default())
     }
 
-    /// Asks before an undo of all keys. Returns the revisions for which the answer holds.
-    async fn confirm(&self) -> Result<(Option<u64>, Option<u64>), Trouble> {
+    /// Asks before an undo of all keys. It then keeps to the revisions for which the answer holds.
+    async fn confirm(&mut self) -> Result<(), Trouble> {
         let Undo {
             compared, all, plan, ..
         } = self.arguments;
         let is_continued = plan
             .as_ref()
             .is_some_and(|plan| plan.metadata().is_ok_and(|file| file.len() > 0));
-        if *all || is_continued || !compared.span()?.from.is_empty() {
-            return Ok(self.revisions);
+        let is_listed = matches!(self.changes, Changes::Listed(_));
+        if *all || is_continued || is_listed || !compared.span()?.from.is_empty() {
+            return Ok(());
         }
-        let (mut undo, mut totals) = (self.dry_run(self.revisions)?, Totals::default());
+        let (mut undo, mut totals) = (self.dry_run()?, Totals::default());
         let bar = progress::keys(None);
         while let Some(page) = undo.next_page().await? {
             totals.add(&page);
@@ -216,11 +230,13 @@ impl<'a> Run<'a> {
             "this undo of all keys {}",
             totals.effect("restores", "deletes")
         ))?;
-        Ok((Some(totals.interval.0), Some(totals.interval.1)))
+        self.changes = Changes::Between(Some(totals.interval.0), Some(totals.interval.1));
+        Ok(())
     }
 
     async fn apply(&mut self) -> Result<(), Trouble> {
-        let mut undo = self.dry_run(self.confirm().await?)?.apply(true);
+        self.confirm().await?;
+        let mut undo = self.dry_run()?.apply(true);
         let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
         let opened = match (&self.arguments.plan, &self.arguments.compared.key) {
             (Some(path), _) => Some(PlanFile::open(path)?),
@@ -236,16 +252,19 @@ impl<'a> Run<'a> {
             keys = self.plan(&mut undo) => keys?,
             () = interruption(&mut signals) => return Err(Trouble::Usage("interrupted; nothing was changed")),
         };
-        let Err(source) = self.write(&mut undo, keys, &mut signals).await else {
+        let outcome = self.write(&mut undo, keys, &mut signals).await;
+        self.totals.written = undo.written().clone();
+        let Err(source) = outcome else {
             if let Some(plan) = &mut plan {
                 plan.is_needed = false;
             }
             return Ok(());
         };
         let is_refused = matches!(&source, Trouble::Client(error) if error.applied() == Applied::No);
-        if is_refused && self.totals.written.is_none() {
+        if is_refused && self.totals.written.is_empty() {
             return Err(source);
         }
+        advice::way_back(&self.totals.written);
         let mut flags = self.arguments.writing_flags().to_owned();
         if let Some(plan) = &mut plan {
             plan.is_needed = true;
@@ -253,7 +272,7 @@ impl<'a> Run<'a> {
         }
         Err(Trouble::UndoStopped {
             keys: self.totals.effect("restoring", "deleting"),
-            flags: self.arguments.command(self.totals.interval, &flags),
+            flags: self.arguments.command(&self.fixed_changes(), &flags),
             source: Box::new(source),
         })
     }
@@ -298,11 +317,14 @@ impl<'a> Run<'a> {
 
     fn add(&mut self, page: &UndoPage, (difference, action): (&Difference, UndoAction), lines: &str) {
         let key = escaped(&difference.key);
+        let is_unrestored = page.unrestored.binary_search(&difference.key).is_ok();
         let text = || match action {
             UndoAction::None => format!("skip {key}: it is already as it was\n"),
             UndoAction::Conflict => format!("skip {key}: it has changed again\n"),
-            UndoAction::Leased => format!("skip {key}: it belongs to a lease\n"),
-            UndoAction::Expired => format!("skip {key}: its time to live has passed\n"),
+            UndoAction::Leased if is_unrestored => format!("skip {key}: it belongs to a lease\n"),
+            UndoAction::Leased => format!("skip {key}: it came or went with its lease\n"),
+            UndoAction::Expired if is_unrestored => format!("skip {key}: its time to live has passed\n"),
+            UndoAction::Expired => format!("skip {key}: it has expired by itself\n"),
             _ => format!("{action} {key}\n{lines}"),
         };
         let row = || {
@@ -317,86 +339,17 @@ impl<'a> Run<'a> {
             if page.forced.binary_search(&difference.key).is_ok() {
                 fields["forced"] = true.into();
             }
+            if is_unrestored {
+                fields["unrestored"] = true.into();
+            }
             format::with_key(&difference.key, fields)
         };
         self.report.add(text, row, json);
     }
+}
 
-    async fn finish(mut self) -> Result<Outcome, Trouble> {
-        let (arguments, (to, until)) = (self.arguments, self.totals.interval);
-        let written = self.totals.written.filter(|_| arguments.apply);
-        let mut fields = json!({
-            "applied": arguments.apply,
-            "to_revision": to,
-            "until_revision": until,
-            "revision": self.totals.revision,
-            "restored": self.totals.restored,
-            "deleted": self.totals.deleted,
-        });
-        if let Some((to, until)) = written {
-            fields["take_back"] = json!({ "to_revision": to, "until_revision": until });
-        }
-        self.report.finish(&fields).map_err(|trouble| match trouble {
-            Trouble::Write(error) if written.is_some() => Trouble::WriteAfterChange(error),
-            other => other,
-        })?;
-        match self.totals.written {
-            _ if self.format == Format::Json => {}
-            None => eprintln!("kvctl: nothing was changed"),
-            Some(written) if arguments.apply => {
-                eprintln!(
-                    "kvctl: {}, revision {}",
-                    self.totals.effect("restored", "deleted"),
-                    written.1
-                );
-                eprintln!("kvctl: {}", self.way_back(written).await?);
-            }
-            Some(_) => {
-                let command = arguments.command((to, until), arguments.writing_flags());
-                eprintln!(
-                    "kvctl: dry run; to {}, use {command}",
-                    self.totals.effect("restore", "delete")
-                );
-            }
-        }
-        let Totals {
-            conflicts, leased, ..
-        } = self.totals;
-        if conflicts > 0 {
-            let keys = output::number_of_keys(conflicts);
-            eprintln!(
-                "kvctl: skipped {keys} that changed after revision {until}; --force overwrites such keys"
-            );
-        }
-        if leased > 0 {
-            eprintln!("kvctl: skipped {} of leases", output::number_of_keys(leased));
-        }
-        Ok(match conflicts + leased {
-            0 => Outcome::Done,
-            _ => Outcome::ConditionFailed,
-        })
-    }
-
-    /// Says how the writes between these revisions are taken back.
-    async fn way_back(&self, written: (u64, u64)) -> Result<String, Trouble> {
-        let mut probe = self
-            .arguments
-            .compared
-            .diff(self.client, (Some(written.0), Some(written.0)))?;
-        Ok(match probe.next_page().await {
-            Err(error) if error.code() == Some(ErrorCode::Compacted) => {
-                format!("this cannot be taken back: {error}")
-            }
-            _ if self.totals.is_interleaved => format!(
-                "other clients wrote meanwhile; for a dry run that takes back their changes and these, use {}",
-                self.arguments.command(written, "")
-            ),
-            _ => format!(
-                "to take this back, use {}",
-                self.arguments.command(written, " --apply")
-            ),
-        })
-    }
+fn parse_revisions(text: &str) -> Result<Revisions, String> {
+    text.parse::<Revisions>().map_err(|failure| failure.message)
 }
 
 /// Waits for a signal that stops the undo. The loss of the terminal is no reason to stop halfway.

@@ -6,20 +6,21 @@ use std::ffi::OsString;
 use clap::{ArgGroup, Args};
 use raftkv_client::command_line::delete_with_progress;
 use raftkv_client::{
-    Client, DeletedRange, Error, ErrorCode, KeySpan, OpResult, Operation, Revision, Transaction,
+    Client, DeletedRange, Error, ErrorCode, KeySpan, OpResult, Operation, Revision, Revisions, Transaction,
 };
 
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::input::span::{SpanArguments, keys_up_to};
 use crate::outcome::{Outcome, Trouble};
-use crate::output::{self, Format, progress};
+use crate::output::{self, Format, advice, progress};
 
 /// Delete keys, or a range of keys
 ///
 /// Prints the revision of the deletion. Several keys are deleted at one revision; missing ones are reported,
 /// and the exit code is 1 only if none existed. With --prefix, --from or --to all keys of the range are deleted
-/// at one revision, 4,000,000 keys at most (10,000 at cluster version 1); --in-portions deletes more.
+/// at one revision, 4,000,000 keys at most (10,000 at cluster version 1); --in-portions deletes more. The command that
+/// takes back the deletion of several keys follows on standard error.
 ///
 /// Example: kvctl delete --prefix session/
 #[derive(Args, Debug)]
@@ -65,11 +66,14 @@ impl Delete {
                 if span.from.is_empty() && self.span.from.is_some() && !self.all {
                     confirm::wide_write(&format!("--from is empty, so this deletes {}", keys_up_to(&span)))?;
                 }
+                let mut written = Revisions::default();
                 let deleted = match self.in_portions {
-                    true => delete_steps(span, &options.lasting_client()?).await?,
-                    false => delete_at_once(span, &client()?).await?,
+                    true => delete_steps(span, &options.lasting_client()?, &mut written).await,
+                    false => delete_at_once(span, &client()?, &mut written).await,
                 };
-                print_range(&deleted, options.output)
+                let outcome = deleted.and_then(|deleted| print_range(&deleted, options.output));
+                advice::way_back(&written);
+                outcome
             }
         }
     }
@@ -110,10 +114,11 @@ impl Delete {
             }
         }
         output::write_change(&output::deleted_range(format, &deleted))?;
-        Ok(match deleted.count {
-            0 => Outcome::NotFound,
-            _ => Outcome::Done,
-        })
+        if deleted.count == 0 {
+            return Ok(Outcome::NotFound);
+        }
+        advice::way_back(&deleted.revision.into());
+        Ok(Outcome::Done)
     }
 
     async fn delete_key(
@@ -139,11 +144,16 @@ impl Delete {
     }
 }
 
-async fn delete_at_once(span: KeySpan, client: &Client) -> Result<DeletedRange, Trouble> {
+async fn delete_at_once(
+    span: KeySpan,
+    client: &Client,
+    written: &mut Revisions,
+) -> Result<DeletedRange, Trouble> {
     client
         .delete_range(span)
         .all()
         .await
+        .inspect(|deleted| written.extend((deleted.count > 0).then_some(deleted.revision)))
         .map_err(|source| match source {
             Error::Rejected(ref failure) if failure.code == ErrorCode::TooLarge => {
                 Trouble::TooManyKeys { source }
@@ -152,9 +162,17 @@ async fn delete_at_once(span: KeySpan, client: &Client) -> Result<DeletedRange, 
         })
 }
 
-async fn delete_steps(span: KeySpan, client: &Client) -> Result<DeletedRange, Trouble> {
+async fn delete_steps(
+    span: KeySpan,
+    client: &Client,
+    written: &mut Revisions,
+) -> Result<DeletedRange, Trouble> {
     let bar = progress::keys(None);
-    let done = delete_with_progress(client, span.clone(), |count| bar.set_position(count)).await;
+    let report = |count, revision: Revision| {
+        bar.set_position(count);
+        written.extend([revision]);
+    };
+    let done = delete_with_progress(client, span.clone(), report).await;
     let deleted = bar.position();
     bar.finish_and_clear();
     let (count, revision) = done.map_err(|source| match deleted {
@@ -168,7 +186,7 @@ async fn delete_steps(span: KeySpan, client: &Client) -> Result<DeletedRange, Tr
             previous: Vec::new(),
         }),
         // There was no key. An empty deletion returns the current revision.
-        None => delete_at_once(span, client).await,
+        None => delete_at_once(span, client, written).await,
     }
 }
 

@@ -3,13 +3,14 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use raftkv_client::{At, Client, Consistency, Revision, Usage, UsageEntry};
+use raftkv_client::{At, Client, Consistency, KeySpan, Revision, Usage, UsageEntry};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
+use crate::connection::rights::readable_parts;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
-use crate::output::{self, Format, progress};
+use crate::output::{self, Format, progress, spans};
 
 /// Size from which the stored answers are named, in bytes.
 const NAMED_ANSWER_BYTES: u64 = 1 << 20;
@@ -19,7 +20,7 @@ const NAMED_ANSWER_BYTES: u64 = 1 << 20;
 /// Prints a line for each folder and key directly below the prefix: its size, its number of keys, and its name.
 /// The total follows on standard error. A size is the sum of the lengths of keys and values, at one revision; it
 /// includes neither history nor compression. The values are not transferred. For all keys, an administrator also gets
-/// the size of the answers that are stored for retries.
+/// the size of the answers that are stored for retries. If you may read only some of the keys, it counts those, and says so.
 ///
 /// Example: kvctl du /registry/
 #[derive(Args, Debug)]
@@ -41,11 +42,22 @@ impl Du {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let client = options.client()?;
         let at = self.at_revision.map(Revision).map_or(At::Latest, At::Revision);
-        let read = client.usage(self.prefix.as_deref().unwrap_or_default().as_encoded_bytes());
-        let read = read.limit(self.limit as usize).at(at);
+        let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();
+        let read = client.usage(prefix).limit(self.limit as usize).at(at);
         let read = read.consistency(options.consistency.into());
         let bar = progress::keys(None);
-        let usage = read.read_with_progress(|keys| bar.set_position(keys)).await?;
+        let progress = |keys| bar.set_position(keys);
+        let usage = match read.clone().read_with_progress(progress).await {
+            Ok(usage) => usage,
+            Err(error) => {
+                let parts = readable_parts(&client, KeySpan::prefix(prefix), &error).await;
+                if parts.is_empty() {
+                    return Err(error.into());
+                }
+                bar.suspend(|| spans::report_limit(&parts, "read"));
+                read.within(parts).read_with_progress(progress).await?
+            }
+        };
         bar.finish_and_clear();
         if options.output == Format::Json {
             output::write(&output::document(&document(&usage)))?;

@@ -1,16 +1,18 @@
 //! `kvctl ls`
 
-use std::ffi::OsString;
+use std::collections::VecDeque;
+use std::ffi::{OsStr, OsString};
 
 use bytes::Bytes;
 use clap::Args;
-use raftkv_client::{At, KeySpan, Shape};
+use raftkv_client::{At, Client, KeySpan, Shape};
 use serde_json::Map;
 
 use crate::connection::Options;
+use crate::connection::rights::readable_parts;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
-use crate::output::{self, Format, Printed, Reader};
+use crate::output::{self, Format, Printed, Reader, spans};
 
 /// Number of keys of a folder that are read before a new request skips the rest. Small folders then share a
 /// request, and a large folder costs no more than a few pages.
@@ -22,7 +24,7 @@ const PAGE_BYTES: u32 = 64 << 10;
 /// List keys and folders
 ///
 /// Prints the keys that begin with the prefix, all at one revision. Keys with another / after the prefix are
-/// printed once, as a folder that ends with this /.
+/// printed once, as a folder that ends with this /. If you may read only some of the keys, it lists those, and says so.
 ///
 /// Example: kvctl ls config/
 #[derive(Args, Debug)]
@@ -36,45 +38,78 @@ pub(crate) struct Ls {
 
 impl Ls {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let prefix = output::argument_bytes(self.prefix.as_deref().unwrap_or_default());
         let client = options.client()?;
-        let list_from = |from, at| {
-            let range = client.range(KeySpan {
-                from,
-                ..KeySpan::prefix(&prefix)
-            });
-            let range = range.shape(Shape::KeysOnly).page_bytes(PAGE_BYTES).at(at);
-            range.consistency(options.consistency.into()).stream()
-        };
-        let mut keys = list_from(prefix.clone(), At::Latest);
+        let whole = KeySpan::prefix(self.prefix().as_encoded_bytes());
+        let mut last = Bytes::new();
+        match self
+            .list(&client, options, [whole.clone()].into(), &mut last)
+            .await
+        {
+            Err(Trouble::Client(error)) if last.is_empty() => {
+                let parts = readable_parts(&client, whole, &error).await;
+                if parts.is_empty() {
+                    return Err(error.into());
+                }
+                spans::report_limit(&parts, "read");
+                self.list(&client, options, parts.into(), &mut last).await?;
+            }
+            listed => listed?,
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn prefix(&self) -> &OsStr {
+        self.prefix.as_deref().unwrap_or_default()
+    }
+
+    /// Prints the keys and folders of ascending ranges. `last` is the last name that it has printed.
+    async fn list(
+        &self,
+        client: &Client,
+        options: &Options,
+        mut spans: VecDeque<KeySpan>,
+        last: &mut Bytes,
+    ) -> Result<(), Trouble> {
         let mut printed = Printed::default();
         if options.output == Format::Table {
             printed.push(b"TYPE    KEY\n");
         }
-        let (mut last, mut passed) = (Bytes::new(), 0);
-        while let Some(kv) = keys.next().await {
-            let key = kv?.key;
-            let folder = folder_of(&key, prefix.len()).filter(|_| !self.recursive);
-            let is_folder = folder.is_some();
-            let name = folder.unwrap_or(key);
-            if name != last {
-                printed.push(&entry(options.output, &name, is_folder, last.is_empty()));
-                if printed.write_full()? == Reader::Gone {
-                    return Ok(Outcome::Done);
+        let (mut at, mut passed) = (None, 0);
+        while let Some(span) = spans.pop_front() {
+            let range = client
+                .range(span.clone())
+                .shape(Shape::KeysOnly)
+                .page_bytes(PAGE_BYTES);
+            let range = range.at(at.map_or(At::Latest, At::Revision));
+            let mut keys = range.consistency(options.consistency.into()).stream();
+            while let Some(kv) = keys.next().await {
+                let key = kv?.key;
+                let folder = folder_of(&key, self.prefix().len()).filter(|_| !self.recursive);
+                let is_folder = folder.is_some();
+                let name = folder.unwrap_or(key);
+                if name != *last {
+                    printed.push(&entry(options.output, &name, is_folder, last.is_empty()));
+                    (*last, passed) = (name, 0);
+                    if printed.write_full()? == Reader::Gone {
+                        return Ok(());
+                    }
                 }
-                (last, passed) = (name, 0);
+                passed += 1;
+                if passed >= MOST_PASSED {
+                    let from = KeySpan::prefix(last).to.expect("a folder ends with a slash");
+                    let rest = KeySpan { from, to: span.to };
+                    if !rest.is_empty() {
+                        spans.push_front(rest);
+                    }
+                    break;
+                }
             }
-            passed += 1;
-            if passed == MOST_PASSED {
-                let end = KeySpan::prefix(&last).to.expect("a folder ends with a slash");
-                keys = list_from(end, keys.at().map_or(At::Latest, At::Revision));
-            }
+            at = keys.at();
         }
         if options.output == Format::Json {
-            printed.push(&output::list_end(keys.at(), last.is_empty()));
+            printed.push(&output::list_end(at, last.is_empty()));
         }
-        printed.write()?;
-        Ok(Outcome::Done)
+        printed.write().map(drop)
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raftkv_client::command_line::without_mark;
 use raftkv_client::{KeyValue, OpResult, Revision, Shape, TxnResult};
+use raftkv_protocol::internal::written_revision;
 use serde_json::{Map, Value, json};
 
 use self::grammar::Doubt;
@@ -20,7 +21,7 @@ use crate::input::guard::Guard;
 use crate::input::span::keys_up_to;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
-use crate::output::{self, Format};
+use crate::output::{self, Format, advice};
 
 /// Description of the grammar, shown after the help. Each paragraph is one line, which the terminal wraps;
 /// lines of lists are short enough for every terminal.
@@ -61,7 +62,8 @@ The syntax of etcdctl txn is different, and is refused.
     get seat/12
 
 Output: a first line that says whether the conditions hold, with the revision, then one line per operation; a \
-get prints one line per key. Exit code 4: the conditions do not hold.";
+get prints one line per key. If keys were changed, the command that takes that back follows on standard error. \
+Exit code 4: the conditions do not hold.";
 
 /// Run a transaction: check conditions and run operations, all at one revision
 #[derive(Args, Debug)]
@@ -90,6 +92,9 @@ impl Txn {
             false => &parsed.otherwise,
         };
         output::write_change(&printed(options.output, &done, shapes))?;
+        if let Some(revision) = written_revision(&done) {
+            advice::way_back(&revision.into());
+        }
         match done.succeeded() {
             true => Ok(Outcome::Done),
             false => Ok(Outcome::ConditionFailed),

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
+pub(super) use crate::output::spans::keys;
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
 
@@ -84,19 +85,6 @@ pub(super) fn kind(kind: PermissionKind) -> &'static str {
         PermissionKind::Read => "read",
         PermissionKind::Write => "write",
         PermissionKind::ReadWrite => "read,write",
-    }
-}
-
-/// Describes keys in the words of the flags that select them.
-pub(super) fn keys(span: &KeySpan) -> String {
-    let from = escaped(&span.from);
-    match &span.to {
-        None if span.from.is_empty() => "all keys".to_owned(),
-        _ if *span == KeySpan::one(&span.from) => format!("key {from}"),
-        _ if *span == KeySpan::prefix(&span.from) => format!("prefix {from}"),
-        None => format!("from {from}"),
-        Some(to) if span.from.is_empty() => format!("to {}", escaped(to)),
-        Some(to) => format!("from {from} to {}", escaped(to)),
     }
 }
 

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_client::{Branch, Check, Client, Error, OpResult, Operation, Transaction};
+use raftkv_client::{Branch, Check, Client, Error, OpResult, Operation, Revisions, Transaction};
+use raftkv_protocol::internal::written_revision;
 
 use super::Import;
 use super::error::refused;
@@ -36,6 +37,7 @@ pub(super) struct Writer<'a> {
     client: Client,
     leases: LeaseTimes,
     pub(super) counts: Counts,
+    pub(super) written: Revisions,
     /// Present in a dry run.
     pub(super) preview: Option<Preview>,
 }
@@ -47,6 +49,7 @@ impl Writer<'_> {
             leases: LeaseTimes::new(&client),
             client,
             counts: Counts::default(),
+            written: Revisions::default(),
             preview: flags.dry_run.then(|| Preview::new(format)),
         }
     }
@@ -133,7 +136,9 @@ impl Writer<'_> {
         }
         let puts = records.into_iter().map(|record| self.put(record));
         let done = self.client.transact(Transaction::new().then(puts)).await;
-        for result in done.map_err(|source| self.stopped(batch.line, source))?.results {
+        let done = done.map_err(|source| self.stopped(batch.line, source))?;
+        self.written.extend(written_revision(&done));
+        for result in done.results {
             match result {
                 OpResult::Txn {
                     branch: Branch::Otherwise,

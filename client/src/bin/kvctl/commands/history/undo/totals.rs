@@ -1,6 +1,7 @@
 //! Totals of the pages of an undo.
 
-use raftkv_client::{UndoAction, UndoPage};
+use bytes::Bytes;
+use raftkv_client::{KeySpan, Revisions, UndoAction, UndoPage};
 
 use crate::output;
 
@@ -12,28 +13,28 @@ pub(super) struct Totals {
     pub(super) revision: u64,
     pub(super) restored: u64,
     pub(super) deleted: u64,
+    /// The keys that are not put back, and those of them that have changed again.
+    pub(super) unrestored: u64,
     pub(super) conflicts: u64,
-    pub(super) leased: u64,
-    /// The revision before the first write, and that of the last one.
-    pub(super) written: Option<(u64, u64)>,
-    /// Other changes lie between the writes.
-    pub(super) is_interleaved: bool,
+    pub(super) is_atomic: bool,
+    pub(super) limited_to: Option<Vec<KeySpan>>,
+    /// The first key that is written, or in a dry run, that would be.
+    pub(super) first_written: Option<Bytes>,
+    pub(super) written: Revisions,
 }
 
 impl Totals {
     pub(super) fn add(&mut self, page: &UndoPage) {
         (self.interval, self.revision) = ((page.to.0, page.until.0), page.revision.0);
-        for (_, action) in &page.keys {
+        (self.is_atomic, self.limited_to) = (page.is_atomic, page.limited_to.clone());
+        self.unrestored += page.unrestored.len() as u64;
+        for (difference, action) in &page.keys {
             self.restored += u64::from(*action == UndoAction::Restore);
             self.deleted += u64::from(*action == UndoAction::Delete);
             self.conflicts += u64::from(*action == UndoAction::Conflict);
-            self.leased += u64::from(*action == UndoAction::Leased);
-        }
-        if page.keys.iter().any(|(_, action)| action.is_write()) {
-            let before = self.revision - 1;
-            let (first, last) = self.written.unwrap_or((before, before));
-            self.is_interleaved |= last != before;
-            self.written = Some((first, self.revision));
+            if action.is_write() {
+                self.first_written.get_or_insert_with(|| difference.key.clone());
+            }
         }
     }
 
