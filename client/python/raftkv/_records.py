@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
@@ -108,6 +108,14 @@ class Undone:
     """The revision of the store afterwards."""
     actions: dict[str, str]
     """For each key that differs: `restore`, `delete` or `none`, or if skipped `conflict`, `leased` or `expired`."""
+    unrestored: list[str] = field(default_factory=list[str])
+    """The keys that a client has changed and that are not put back. The undo has fully succeeded only without any."""
+    revisions_written: str = ""
+    """The revisions that the undo has written, if any. Pass them as `revisions` to take it back."""
+    atomic: bool = True
+    """Whether the undo fits into one transaction."""
+    limited: bool = False
+    """Whether the undo covers only the keys that this client may read and write."""
 
 
 class View(Mapping[str, Record]):

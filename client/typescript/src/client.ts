@@ -26,7 +26,7 @@ import { Registration } from './registration.js';
 import { duration, settingsOf, type ClientOptions } from './settings.js';
 import { Transport, type Query } from './transport.js';
 import { Check, jsonText, LIFETIME, Op, resultsOf, type Lifetime, type TxnResult } from './txn.js';
-import { undo, type Undone, type UndoOptions } from './undo.js';
+import { undo, type Undone, type UndoOptions, type UndoSubject } from './undo.js';
 import { Watch } from './watch.js';
 
 const PAGE_KEYS = 1000;
@@ -156,14 +156,13 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Puts a key or a prefix back to its state at `toRevision` or `agoMs`. With only a key, it takes back the last change
-   * of that key. It is a dry run without `apply`. An undo that stops halfway throws `OutcomeUnknown`.
+   * Takes back the changes of `{ revisions }`, or puts a key or a prefix back to its state at `toRevision` or `agoMs`.
+   * With only a key, it takes back the last write that has changed it. It is a dry run without `apply`. Check
+   * `unrestored` in the result. An undo that stops halfway throws `OutcomeUnknown`.
    */
-  async undo(keys: Data | { key: Data } | { prefix: Data }, options: UndoOptions = {}): Promise<Undone> {
+  async undo(subject: UndoSubject, options: UndoOptions = {}): Promise<Undone> {
     checkOptions('undo', options, [...CALL, 'toRevision', 'agoMs', 'untilRevision', 'apply', 'force', 'all']);
-    const fields = bounds(keys);
-    if (fields.from) throw new TypeError('an undo takes a key or { prefix }, not { from, to }');
-    return undo(this.#transport, fields, options);
+    return undo(this.#transport, subject, options);
   }
 
   /**

@@ -8,7 +8,7 @@ export type { Guard, LockOptions, Transaction, WatchOptions } from './options.js
 export type { Data, Keys, Range } from './keys.js';
 export type { Batch, Change, KeyValue, Listing, Token, WatchEvent } from './records.js';
 export { Check, Op, type Lifetime, type OpResult, type Relation, type TxnResult } from './txn.js';
-export type { UndoAction, Undone, UndoOptions } from './undo.js';
+export type { UndoAction, Undone, UndoOptions, UndoSubject } from './undo.js';
 export type { Watch } from './watch.js';
 export type { Mirror, View } from './mirror.js';
 export type { Registration } from './registration.js';

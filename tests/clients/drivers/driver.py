@@ -91,6 +91,9 @@ async def run(id: int, op: str, on: int = 0, **given: Any) -> Any:
         case "undo":
             undone = await call(target.undo, key or Prefix(prefix), **given)
             return [undone.actions, str(undone.until_revision)]
+        case "undo_revisions":
+            undone = await call(target.undo, Prefix(prefix) if prefix else None, **given)
+            return [undone.unrestored, undone.revisions_written, undone.atomic, undone.limited]
         case "watch":
             await enter(id, target.watch(Prefix(prefix), **given))
         case "batch":

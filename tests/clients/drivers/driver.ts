@@ -22,6 +22,7 @@ interface Command {
   start_revision?: string;
   to_revision?: string;
   until_revision?: string;
+  revisions?: string;
   ago?: number;
   all?: boolean;
   trusted_network?: boolean;
@@ -119,6 +120,11 @@ async function run(command: Command, signal: AbortSignal): Promise<unknown> {
       const options = { toRevision, untilRevision, agoMs: ms(command.ago), apply: command.apply, force: command.force };
       const undone = await client.undo(keys, { ...options, all: command.all });
       return [Object.fromEntries(undone.actions), String(undone.untilRevision)];
+    }
+    case 'undo_revisions': {
+      const subject = { revisions: command.revisions ?? '', ...(prefix && { prefix }) };
+      const undone = await client.undo(subject, { apply: command.apply });
+      return [undone.unrestored, undone.revisionsWritten, undone.atomic, undone.limited];
     }
     case 'watch': {
       const watch = await client.watch({ prefix }, { startRevision: integer(command.start_revision), signal });

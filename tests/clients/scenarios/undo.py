@@ -1,7 +1,5 @@
 """The undo of the libraries that use HTTP."""
 
-import asyncio
-
 from cluster import until
 from proxy import mock
 from remote import fails
@@ -33,26 +31,52 @@ async def the_undo_of_a_key_takes_back_its_last_change_once(t: Trial) -> None:
         return await t.read() == {"a": "second"}
 
     client = await t.connect()
-    for value in ("first", "second", "third"):
+    for value in ("first", "second", "third", "third"):
         await t.write({"a": value})
-    t.proxy.lose_answers_to = "/v1/undo"
-    undoing = client.undo(key=t.key("a"), apply=True)
+    await client.undo(key=t.key("a"), apply=True)
+    assert await is_undone()
+
+    last = str(await t.write({"a": "fourth"}))
+    t.proxy.lose_answers_to, earlier = "/v1/undo", t.proxy.count("/v1/undo")
+    undoing = client.undo_revisions(revisions=last, apply=True)
     await until(is_undone)
     t.proxy.heal()
     await undoing
-    assert t.proxy.count("/v1/undo") > 1 and await is_undone()
+    assert t.proxy.count("/v1/undo") > earlier + 1 and await is_undone()
     assert (await client.undo(key=t.key("a"), ago=0))[0] == {}
     assert (await fails(client.undo(key=t.key("never")), "Refused")).code == "key_not_found"
     await fails(client.undo(prefix=t.prefix, apply=True), "Invalid")
 
 
 @Scenario(OVER_HTTP)
+async def the_undo_of_revisions_reports_what_it_cannot_put_back_and_can_be_taken_back(t: Trial) -> None:
+    client = await t.connect()
+    lease = (await t.call("POST", "/v1/leases", {"ttl_seconds": 600}))["id"]
+    await t.call("POST", "/set", {"key": t.key("leased"), "value": "", "lease": lease})
+    await t.write({"a": "good", "b": "good"})
+    first = await t.write({"a": "bad", "leased": None})
+    await t.write({"other": "kept"})
+    last = await t.write({"b": None})
+    assert await client.undo_revisions(revisions=f"{first},{last}", prefix=t.key("b")) == [[], "", True, False]
+
+    unrestored, written, *_ = await client.undo_revisions(revisions=f"{first},{last}", apply=True)
+    assert unrestored == [t.key("leased")]
+    assert await t.read() == {"a": "good", "b": "good", "other": "kept"}
+    await client.undo_revisions(revisions=written, apply=True)
+    assert await t.read() == {"a": "bad", "other": "kept"}
+
+
+@Scenario(OVER_HTTP)
 async def an_undo_covers_all_pages(t: Trial) -> None:
-    empty = str(await t.write({"kept": ""}))
-    await asyncio.gather(*(t.write({f"{part}/{key}": "" for key in range(110)}) for part in range(10)))
-    actions, _ = await (await t.connect()).undo(prefix=t.prefix, to_revision=empty, apply=True)
-    assert list(actions.values()) == ["delete"] * 1100
-    assert await t.read() == {"kept": ""}
+    def page(key: str, revision: int, cursor: str | None) -> tuple[int, dict[str, object]]:
+        keys = [{"key": key, "action": "conflict", "unrestored": True}, {"key": "lock", "action": "leased"}]
+        fixed = {"applied": True, "to_revision": 6, "until_revision": 7, "unrestored": 1, "atomic": False}
+        written = {"revision": revision, "revisions_written": str(revision)}
+        return 200, {**fixed, **written, "limited": True, "keys": keys, "cursor": cursor}
+
+    url, _ = await mock(page("a", 8, "next"), page("b", 10, None))
+    client = await t.connect(endpoints=[url])
+    assert await client.undo_revisions(revisions="7", apply=True) == [["a", "b"], "8,10", False, True]
 
 
 @Scenario(OVER_HTTP)

@@ -219,8 +219,9 @@ class Client:
 
     def undo(
         self,
-        keys: Keys,
+        keys: Keys | None = None,
         *,
+        revisions: int | str | None = None,
         to_revision: int | None = None,
         ago: float | None = None,
         until_revision: int | None = None,
@@ -228,25 +229,30 @@ class Client:
         force: bool = False,
         all: bool = False,
     ) -> Undone:
-        """Puts a key or a `Prefix` back to its state at `to_revision` or `ago`. It is a dry run without `apply`.
+        """Takes back the changes of `revisions`, such as `42` or `"7,9-12"`. It is a dry run without `apply`.
 
-        With only a key, it takes back the last change of that key. Keys that have changed again after `until_revision`
-        are skipped, unless the call has `force`. An undo that stops halfway raises `OutcomeUnknown`. A `Range`
-        must cover exactly one key. To apply the undo of an empty prefix, pass `all`.
+        With `to_revision` or `ago` instead, it puts a key or a `Prefix` back to that state; an empty prefix then needs
+        `all`. With only a key, it takes back the last write that has changed it. A `Range` must cover exactly one key.
+
+        Keys that have changed again since are skipped, unless the call has `force`, so check `unrestored` in the
+        result. An undo that stops halfway raises `OutcomeUnknown`.
         """
-        fields, transport = key_or_range(keys), self._transport()
+        fields, transport = {} if keys is None else key_or_range(keys), self._transport()
         if "from" in fields:
             if fields.get("to") != fields["from"] + b"\0":
                 raise TypeError("an undo takes a key or a Prefix, not a Range of several keys")
             fields = {"key": fields["from"]}
+        options = {"apply": apply, "force": force}
+        if revisions is not None:
+            if (to_revision, ago, until_revision) != (None, None, None):
+                raise ValueError("give either revisions, or to_revision, ago and until_revision")
+            return run_undo(transport, fields, {"revisions": str(revisions)}, options)
         if apply:
             check_start(fields, all=all)
-        start = {"from_revision": to_revision, "ago": _state(None, ago, False)["ago"]}
-        to, until = revisions_of(transport, fields, start, until_revision)
-        options = {"to_revision": to, "until_revision": until, "apply": apply, "force": force}
         if apply and fields.get("prefix") == b"":
             options["all"] = True
-        return run_undo(transport, fields, options)
+        start = {"from_revision": to_revision, "ago": _state(None, ago, False)["ago"]}
+        return run_undo(transport, fields, revisions_of(transport, fields, start, until_revision), options)
 
     def watch(self, keys: Keys, *, start_revision: int | None = None, snapshot: bool = False) -> Block[Watch]:
         """Watches a key, a `Prefix` or a `Range`, from the start of the block or from `start_revision` on.
