@@ -96,7 +96,10 @@ fn an_input_with_a_fault_at_its_end_writes_nothing() {
     let filtered = kvctl.run_with_input(&["import"], records.as_bytes());
     assert_eq!(
         (&*filtered.stdout, &*filtered.stderr),
-        ("imported 600 keys\n", "")
+        (
+            "imported 600 keys\n",
+            "kvctl: to take this back, use kvctl undo --revision 2-3 --apply\n"
+        )
     );
     let forced = kvctl.run_with_input(&["import", "--force"], [start, &records].concat().as_bytes());
     assert_eq!(ok(forced), "imported 600 keys\n");

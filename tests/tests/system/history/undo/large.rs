@@ -16,7 +16,7 @@ use crate::history::{read, write};
 use crate::{start_nodes, start_nodes_with};
 
 /// Enough keys for three transactions, which have each key twice.
-const KEYS: u64 = 2600;
+const KEYS: u64 = 2650;
 
 /// Creates the keys at revision 2. They are so long that the output for one page does not fit into a pipe.
 fn creation() -> Value {
