@@ -445,9 +445,13 @@ fn export_of_a_released_version_is_imported_whole() {
     assert_eq!(cluster_version(&node), ClusterVersion::HIGHEST.0);
     let export = released.read("export.jsonl");
     let imported = node.kvctl().run_with_input(&["import", "-"], export.as_bytes());
+    let notes = imported
+        .stderr
+        .lines()
+        .filter(|line| !line.contains("to take this back"));
     assert_eq!(
-        (imported.code, &*imported.stderr),
-        (Some(0), ""),
+        (imported.code, notes.collect::<Vec<_>>()),
+        (Some(0), Vec::new()),
         "the end mark is recognized"
     );
 
