@@ -192,6 +192,13 @@ impl SimulatedDisk {
         self.state().operations
     }
 
+    /// Number of bytes read so far, over all simulated processes. Unstable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn read_bytes(&self) -> u64 {
+        self.state().read_bytes
+    }
+
     /// Lets the process crash in the middle of an operation, after `operations` successful ones.
     pub fn crash_after(&self, operations: u64) {
         self.state().faults.crash = Countdown::after(operations);

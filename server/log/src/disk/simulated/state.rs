@@ -67,6 +67,7 @@ pub(super) struct State {
     pub(super) policy: UnsyncedSectors,
     pub(super) has_crashed: bool,
     pub(super) operations: u64,
+    pub(super) read_bytes: u64,
     /// Number of the current process. Files opened by earlier ones do not work.
     pub(super) life: u64,
     next_inode: usize,
@@ -94,6 +95,7 @@ impl State {
             policy: UnsyncedSectors::Mixed,
             has_crashed: false,
             operations: 0,
+            read_bytes: 0,
             life: 0,
             next_inode: count,
         }
@@ -137,6 +139,7 @@ impl State {
         let end = start.saturating_add(buffer.len());
         let bytes = cached.get(start..end).ok_or(io::ErrorKind::UnexpectedEof)?;
         buffer.copy_from_slice(bytes);
+        self.read_bytes += buffer.len() as u64;
         Ok(())
     }
 
