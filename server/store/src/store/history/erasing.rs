@@ -6,10 +6,11 @@
 
 use raftkv_protocol::Revision;
 
+use super::cache::Cache;
 use super::file::{Scan, Sealed};
 use super::format::{BLOCK_HEADER_BYTES, Entry, HEADER_BYTES};
-use super::index::newest;
 use super::names::Content;
+use super::search::{Bounds, Indexed};
 use crate::disk::DiskFile;
 use crate::store::{Slot, StoreError, Value};
 
@@ -23,6 +24,7 @@ impl<F: DiskFile> Sealed<F> {
         let stride = self.strides[..self.strides.partition_point(|stride| stride.offset <= offset)].last();
         let start = stride.map_or(HEADER_BYTES as u64, |stride| stride.offset);
         let mut scan = Scan::file(self.blocks.clone(), start, self.blocks.end);
+        let cache = Cache::default();
         while scan.at < end {
             let header = scan.peek_header()?;
             scan.skip(BLOCK_HEADER_BYTES as u64);
@@ -33,7 +35,7 @@ impl<F: DiskFile> Sealed<F> {
             while scan.at < end.min(block_end) {
                 let (at, entry) = (scan.at, scan.entry()?);
                 if scan.at > offset
-                    && self.is_replaced(&entry, last)?
+                    && self.is_replaced(&entry, last, &cache)?
                     && let Some(erased) = without_value(&entry)
                 {
                     let (from, to) = (at.max(offset), scan.at.min(end));
@@ -45,13 +47,12 @@ impl<F: DiskFile> Sealed<F> {
         Ok(())
     }
 
-    fn is_replaced(&self, entry: &Entry, last: Revision) -> Result<bool, StoreError> {
+    fn is_replaced(&self, entry: &Entry, last: Revision, cache: &Cache) -> Result<bool, StoreError> {
         if entry.revision > last || self.blocks.id.content == Content::Images {
             return Ok(entry.revision <= last);
         }
-        let mut read = |offset| self.blocks.entry(offset);
-        let newest = newest(&mut self.pointers(), &entry.key, last, &mut read)?;
-        Ok(newest.is_some_and(|newest| newest.revision > entry.revision))
+        let later = Bounds::of(&self.strides, (entry.revision, last));
+        Ok(self.indexed(cache).newest(&entry.key, &later)?.is_some())
     }
 }
 

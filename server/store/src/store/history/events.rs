@@ -6,18 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftkv_protocol::Revision;
 
-use super::changes::Origin;
 use super::file::Scan;
-use super::format::{AUTHOR_REVISION, BLOCK_HEADER_BYTES, BlockHeader};
+use super::format::{AUTHOR_REVISION, BLOCK_HEADER_BYTES, BlockHeader, Entry};
 use super::memtable::MemtableHistory;
 use super::range::KeyRange;
 use super::view::decode_slot;
 use crate::disk::DiskFile;
 use crate::store::records::record::is_erased;
 use crate::store::{Slot, StoreError};
-
-/// Distance in revisions up to which skipping blocks is cheaper than a new search.
-const NEAR_REVISIONS: u64 = 64;
 
 /// A change of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,9 +66,32 @@ impl<F: DiskFile> Events<F> {
         }
     }
 
+    /// The events of all keys in the blocks of one scan.
+    pub(super) fn of_scan(scan: Scan<F>, from: Revision, to: Revision) -> Events<F> {
+        Events {
+            scans: [scan].into(),
+            ..Events::new(Vec::new(), from, to, KeyRange::all())
+        }
+    }
+
     fn advance(&mut self) -> Result<Option<Event>, StoreError> {
+        let Some(entry) = self.next_entry()? else {
+            return Ok(None);
+        };
+        let (header, _) = self.block.expect("an entry belongs to a block");
+        self.is_erased = is_erased(&entry.record);
+        Ok(Some(Event {
+            revision: entry.revision,
+            key: entry.key,
+            slot: decode_slot(entry.record).map_err(|bad| self.scans[0].bad(bad))?,
+            log_time_us: header.log_time_us,
+        }))
+    }
+
+    /// The next event, without decoding its record.
+    pub(super) fn next_entry(&mut self) -> Result<Option<Entry>, StoreError> {
         while let Some(scan) = next_scan(&mut self.scans, &mut self.memtables, self.from) {
-            let Some((header, left)) = &mut self.block else {
+            let Some((_, left)) = &mut self.block else {
                 let header = scan.peek_header()?;
                 if header.first > self.to {
                     self.end();
@@ -92,7 +111,6 @@ impl<F: DiskFile> Events<F> {
                 continue;
             }
             *left -= 1;
-            let log_time_us = header.log_time_us;
             let entry = scan.entry()?;
             if entry.revision == AUTHOR_REVISION {
                 self.announced = entry.key;
@@ -106,35 +124,11 @@ impl<F: DiskFile> Events<F> {
                 self.end();
                 return Ok(None);
             }
-            if entry.revision < self.from || !self.keys.contains(&entry.key) {
-                continue;
+            if entry.revision >= self.from && self.keys.contains(&entry.key) {
+                return Ok(Some(entry));
             }
-            self.is_erased = is_erased(&entry.record);
-            let slot = decode_slot(entry.record).map_err(|bad| scan.bad(bad))?;
-            return Ok(Some(Event {
-                revision: entry.revision,
-                key: entry.key,
-                slot,
-                log_time_us,
-            }));
         }
         Ok(None)
-    }
-
-    /// Returns whether a later revision is in the current block or shortly after it.
-    pub(super) fn is_near(&self, revision: Revision) -> bool {
-        self.block
-            .is_some_and(|(header, _)| revision.0 <= header.last.0 + NEAR_REVISIONS)
-    }
-
-    /// Skips to the first event of a later revision, and returns its origin.
-    pub(super) fn origin(&mut self, revision: Revision) -> Result<Option<Origin>, StoreError> {
-        self.from = revision;
-        let event = self.advance()?.filter(|event| event.revision == revision);
-        Ok(event.map(|event| Origin {
-            log_time_us: event.log_time_us,
-            author: self.author(),
-        }))
     }
 
     /// Author of the last event, if it was recorded.

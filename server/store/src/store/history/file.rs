@@ -9,13 +9,15 @@ use raftkv_raft::simulation::planted;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::bookmarks::Bookmarks;
+use super::cache::Cache;
 use super::format::{
     AUTHOR_REVISION, BLOCK_HEADER_BYTES, Bad, BlockHeader, ENTRY_HEADER_BYTES, Entry, FOOTER_BYTES,
     FORMAT_VERSION, Footer, HEADER_BYTES, PAGE_BYTES, PAGE_ENTRIES, STRIDE_BYTES, Span, Stride, check_header,
     key_hash,
 };
-use super::index::{Page, Pointer, Pointers, put_page};
+use super::index::{Page, Pointer, last_in, partition, put_page};
 use super::names::{Content, FileId};
+use super::search::Indexed;
 use super::stream::Stream;
 use crate::disk::{Disk, DiskFile};
 use crate::store::StoreError;
@@ -289,10 +291,10 @@ impl<F: DiskFile> Sealed<F> {
                 return Ok(());
             }
         }
-        let mut pointers = now.pointers();
-        for at in 0..now.footer.entries as usize {
-            let pointer = pointers.get(at)?;
-            unindexed = unindexed.wrapping_sub(fingerprint(pointer.hash(), pointer.offset()));
+        for number in 0..now.first_hashes.len() {
+            for pointer in now.read_page(number)?.0 {
+                unindexed = unindexed.wrapping_sub(fingerprint(pointer.hash(), pointer.offset()));
+            }
         }
         if unindexed != 0 {
             let bad = Bad::Damaged("the index does not match the entries");
@@ -301,12 +303,22 @@ impl<F: DiskFile> Sealed<F> {
         Ok(())
     }
 
-    /// The index, read page by page.
-    pub(super) fn pointers(&self) -> Paged<'_, F> {
-        Paged {
-            sealed: self,
-            page: None,
+    /// Reads a page of the index and verifies it.
+    fn read_page(&self, number: usize) -> Result<Page, StoreError> {
+        let offset = self.blocks.end + (number * PAGE_BYTES) as u64;
+        let bytes = self.blocks.read(offset, PAGE_BYTES as u64)?;
+        let bad = |what| self.blocks.bad(offset, Bad::Damaged(what));
+        let pointers = PAGE_ENTRIES.min(self.footer.entries as usize - number * PAGE_ENTRIES);
+        let page = Page::decode(&bytes, pointers).ok_or_else(|| bad("an index page's checksum is wrong"))?;
+        match self.first_hashes[number] == page.0[0].hash() {
+            true => Ok(page),
+            false => Err(bad("an index page belongs to another place")),
         }
+    }
+
+    /// The file for searches, which keep the pages of its index in `cache`.
+    pub(super) fn indexed<'a>(&'a self, cache: &'a Cache) -> Paged<'a, F> {
+        Paged { sealed: self, cache }
     }
 }
 
@@ -343,42 +355,67 @@ fn get_tail(tail: &[u8], pages: usize) -> (Vec<u32>, Vec<Stride>) {
     (hashes.collect(), strides.collect())
 }
 
-/// The index of a sealed file. Keeps one page in memory.
+/// A sealed file with the cache for its index.
 pub(super) struct Paged<'a, F> {
     sealed: &'a Sealed<F>,
-    page: Option<Page>,
+    cache: &'a Cache,
 }
 
-impl<F: DiskFile> Pointers for Paged<'_, F> {
-    fn around(&self, hash: u32) -> Range<usize> {
-        let hashes = &self.sealed.first_hashes;
-        let start = hashes.partition_point(|first| *first < hash).saturating_sub(1);
-        let end = hashes.partition_point(|first| *first <= hash);
-        let entries = self.sealed.footer.entries as usize;
-        (start * PAGE_ENTRIES).min(entries)..(end * PAGE_ENTRIES).min(entries)
+impl<F: DiskFile> Paged<'_, F> {
+    fn page(&self, number: usize) -> Result<Arc<Page>, StoreError> {
+        let id = self.sealed.blocks.id;
+        let read = || self.sealed.read_page(number);
+        self.cache
+            .pages
+            .get_or_read((id.memtable, id.content, number), read)
+    }
+}
+
+impl<F: DiskFile> Indexed for Paged<'_, F> {
+    fn last_in(&self, hash: u32, offsets: Range<u64>) -> Result<Option<u64>, StoreError> {
+        let (hashes, end) = (&self.sealed.first_hashes, Pointer::end_of(hash, &offsets));
+        let lower = hashes.partition_point(|first| *first < hash);
+        let equal = hashes[lower..].partition_point(|first| *first == hash);
+        let begun = partition(lower..lower + equal, |number| Ok(self.page(number)?.0[0] < end))?;
+        match begun.checked_sub(1) {
+            Some(number) => Ok(last_in(&self.page(number)?.0, hash, &offsets)),
+            None => Ok(None),
+        }
     }
 
-    fn get(&mut self, at: usize) -> Result<Pointer, StoreError> {
-        let number = at / PAGE_ENTRIES;
-        let held = self.page.take().filter(|page| page.number == number);
-        let page = match held {
-            Some(page) => page,
-            None => {
-                let blocks = &self.sealed.blocks;
-                let offset = blocks.end + (number * PAGE_BYTES) as u64;
-                let bytes = blocks.read(offset, PAGE_BYTES as u64)?;
-                let bad = |what| blocks.bad(offset, Bad::Damaged(what));
-                let page =
-                    Page::decode(number, bytes).ok_or_else(|| bad("an index page's checksum is wrong"))?;
-                if self.sealed.first_hashes.get(number) != Some(&page.pointer(0).hash()) {
-                    return Err(bad("an index page belongs to another place"));
-                }
-                page
-            }
+    fn entry(&self, offset: u64) -> Result<Entry, StoreError> {
+        self.sealed.blocks.entry(offset)
+    }
+}
+
+/// The blocks from one stride to the next, or one pending block. No revision is in two segments.
+pub(super) struct Segment<F> {
+    /// The first and the last revision.
+    pub(super) revisions: (Revision, Revision),
+    pub(super) scan: Scan<F>,
+}
+
+impl<F: DiskFile> Segment<F> {
+    /// The segment with `revision` in a file of events, which has the revisions `first` to `last`.
+    pub(super) fn of_file(
+        blocks: &Blocks<F>,
+        strides: &[Stride],
+        (first, last): (Revision, Revision),
+        revision: Revision,
+    ) -> Segment<F> {
+        let (begun, later) = strides.split_at(strides.partition_point(|stride| stride.first <= revision));
+        let (first, start) = match begun.last() {
+            Some(stride) => (stride.first, stride.offset),
+            None => (first, HEADER_BYTES as u64),
         };
-        let pointer = page.pointer(at % PAGE_ENTRIES);
-        self.page = Some(page);
-        Ok(pointer)
+        let (last, end) = match later.first() {
+            Some(next) => (Revision(next.first.0 - 1), next.offset),
+            None => (last, blocks.end),
+        };
+        Segment {
+            revisions: (first, last),
+            scan: Scan::file(blocks.clone(), start, end),
+        }
     }
 }
 
@@ -418,6 +455,15 @@ impl<F: DiskFile> Scan<F> {
 
     pub(super) fn is_at_end(&self) -> bool {
         self.at >= self.end
+    }
+
+    /// Reads a first chunk that is only as large as a usual entry.
+    pub(super) fn read_little(&mut self) -> Result<(), StoreError> {
+        if let Some(blocks) = self.blocks.as_ref().filter(|_| !self.is_at_end()) {
+            let piece = blocks.read(self.at, FIRST_READ_BYTES.min(self.end - self.at))?;
+            (self.piece, self.start) = (piece.into(), self.at);
+        }
+        Ok(())
     }
 
     /// The next `length` bytes, without consuming them.

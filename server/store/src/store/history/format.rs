@@ -57,7 +57,8 @@
 //! ```text
 //!   0  first revision of a block      8       8  where it begins                         8
 //! ```
-//! For events, the first block after every 64 KiB; for before-images, every block.
+//! For events, the first block after every 64 KiB; for before-images, every block. The blocks from one stride to the
+//! next are a *segment*.
 //!
 //! # Footer, the last 128 bytes
 //! ```text

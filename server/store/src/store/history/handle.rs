@@ -226,6 +226,7 @@ impl<D: Disk> History<D> {
         if dropped.is_empty() {
             return Ok(());
         }
+        self.shared.cache.clear();
         let events = dropped.iter().map(|memtable| memtable.events()).sum();
         self.shared.trimmed_events.fetch_add(events, Ordering::Relaxed);
         let removed = dropped.iter().try_for_each(|memtable| {
@@ -275,7 +276,8 @@ impl<D: Disk> History<D> {
     /// before-image of every record that was overwritten in the LSM store since.
     #[must_use]
     pub fn view(&self) -> HistoryView<D::File> {
-        self.shared.read(HistoryView::new)
+        self.shared
+            .read(|kept| HistoryView::new(kept, &self.shared.cache))
     }
 }
 

@@ -17,6 +17,7 @@ use super::names::Content;
 use super::range::{Direction, KeyRange};
 use super::shared::Shared;
 use super::stream::Stream;
+use super::window::effort_of;
 use crate::disk::{Disk, DiskFile};
 use crate::store::{LazyRecord, Slot, StoreError, Value};
 
@@ -255,16 +256,16 @@ pub(super) fn owned(record: LazyRecord) -> LazyRecord {
 
 /// State of a key before a memtable changed it.
 #[derive(Clone, Debug)]
-pub(super) struct Image {
-    pub(super) key: Bytes,
+pub(in crate::store) struct Image {
+    pub(in crate::store) key: Bytes,
     /// Revision of the memtable's first change of the key.
-    pub(super) first_revision: Revision,
+    pub(in crate::store) first_revision: Revision,
     /// The record; `None` if the key did not exist.
-    pub(super) stored: Option<LazyRecord>,
+    pub(in crate::store) stored: Option<LazyRecord>,
 }
 
 /// Iterator over the before-images of a memtable in key order. Keeps one block in memory.
-pub(super) struct Images<F> {
+pub(in crate::store) struct Images<F> {
     sealed: Arc<Sealed<F>>,
     range: KeyRange,
     direction: Direction,
@@ -293,12 +294,26 @@ impl<F: DiskFile> Images<F> {
         })
     }
 
+    /// An estimate of the effort of reading the remaining blocks, in small entries.
+    pub(in crate::store) fn effort(&self) -> usize {
+        let all_blocks = self.sealed.strides.len().max(1);
+        let entries = self.sealed.footer.entries as usize * self.left.len() / all_blocks;
+        let bytes = self.start_of(self.left.end) - self.start_of(self.left.start);
+        effort_of(entries, bytes as usize)
+    }
+
+    /// Offset of a block, or of the end of the last one.
+    fn start_of(&self, block: usize) -> u64 {
+        let stride = self.sealed.strides.get(block);
+        stride.map_or(self.sealed.blocks.end, |stride| stride.offset)
+    }
+
     fn load(&mut self, at: usize) -> Result<(), StoreError> {
-        let strides = &self.sealed.strides;
-        let end = strides
-            .get(at + 1)
-            .map_or(self.sealed.blocks.end, |next| next.offset);
-        let mut scan = Scan::file(self.sealed.blocks.clone(), strides[at].offset, end);
+        let mut scan = Scan::file(
+            self.sealed.blocks.clone(),
+            self.start_of(at),
+            self.start_of(at + 1),
+        );
         scan.peek_header()?;
         scan.skip(BLOCK_HEADER_BYTES as u64);
         while !scan.is_at_end() {

@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::BufMut;
-use raftkv_protocol::Revision;
 
-use super::format::{Entry, PAGE_BYTES, PAGE_ENTRIES, key_hash};
+use super::cache::Item;
+use super::format::PAGE_BYTES;
 use crate::store::StoreError;
 
 /// Hash of a key and the position of one of its entries. Ordered by hash, then by position.
@@ -17,6 +17,11 @@ pub(super) struct Pointer(u64);
 impl Pointer {
     pub(super) fn new(hash: u32, offset: u32) -> Pointer {
         Pointer(u64::from(hash) << 32 | u64::from(offset))
+    }
+
+    /// The lowest pointer above all those with this hash and these offsets.
+    pub(super) fn end_of(hash: u32, offsets: &Range<u64>) -> Pointer {
+        Pointer::new(hash, u32::try_from(offsets.end).unwrap_or(u32::MAX))
     }
 
     pub(super) fn hash(self) -> u32 {
@@ -35,60 +40,15 @@ impl Pointer {
     }
 }
 
-/// A sorted list of pointers, in memory or on disk.
-pub(super) trait Pointers {
-    /// Range of positions that contains all pointers with `hash`; it can include others at both ends.
-    fn around(&self, hash: u32) -> Range<usize>;
-    fn get(&mut self, at: usize) -> Result<Pointer, StoreError>;
-}
-
-impl Pointers for &[Pointer] {
-    fn around(&self, _hash: u32) -> Range<usize> {
-        0..self.len()
-    }
-
-    fn get(&mut self, at: usize) -> Result<Pointer, StoreError> {
-        Ok(self[at])
-    }
-}
-
-/// The newest entry of `key` at or below revision `at`. Entries with the same hash are in the order of their
-/// revisions.
-pub(super) fn newest(
-    pointers: &mut impl Pointers,
-    key: &[u8],
-    at: Revision,
-    read: &mut dyn FnMut(u64) -> Result<Entry, StoreError>,
-) -> Result<Option<Entry>, StoreError> {
-    let hash = key_hash(key);
-    // Most hashes have one entry; keep it to avoid reading it twice.
-    let mut held: Option<(u64, Entry)> = None;
-    let mut read = |offset| match held.take().filter(|(place, _)| *place == offset) {
-        Some((_, entry)) => Ok(entry),
-        None => {
-            let entry = read(offset)?;
-            held = Some((offset, entry.clone()));
-            Ok(entry)
-        }
-    };
-    let around = pointers.around(hash);
-    let start = partition(around.clone(), |i| Ok(pointers.get(i)?.hash() < hash))?;
-    let end = partition(start..around.end, |i| Ok(pointers.get(i)?.hash() == hash))?;
-    let above = partition(
-        start..end,
-        |i| Ok(read(pointers.get(i)?.offset())?.revision <= at),
-    )?;
-    for i in (start..above).rev() {
-        let entry = read(pointers.get(i)?.offset())?;
-        if entry.key == key {
-            return Ok(Some(entry));
-        }
-    }
-    Ok(None)
+/// The last of these offsets to which a pointer with this hash leads. The pointers are sorted.
+pub(super) fn last_in(pointers: &[Pointer], hash: u32, offsets: &Range<u64>) -> Option<u64> {
+    let end = Pointer::end_of(hash, offsets);
+    let last = pointers[..pointers.partition_point(|pointer| *pointer < end)].last()?;
+    (last.hash() == hash && last.offset() >= offsets.start).then(|| last.offset())
 }
 
 /// The first position in `range` for which `holds` is false.
-fn partition(
+pub(super) fn partition(
     range: Range<usize>,
     mut holds: impl FnMut(usize) -> Result<bool, StoreError>,
 ) -> Result<usize, StoreError> {
@@ -111,26 +71,33 @@ const RUNS_MERGED_AT_ONCE: usize = 8;
 /// entry moves once for every three bits of the number of entries, and a search reads at most a few dozen
 /// runs.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Runs(Vec<Arc<Vec<Pointer>>>);
+pub(super) struct Runs(Vec<Run>);
+
+#[derive(Clone, Debug)]
+struct Run {
+    /// The lowest offset. The offsets of earlier runs are below it.
+    start: u64,
+    pointers: Arc<Vec<Pointer>>,
+}
 
 impl Runs {
-    /// Adds pointers to entries that follow all existing ones.
-    pub(super) fn add(&mut self, mut run: Vec<Pointer>) {
-        if run.is_empty() {
+    /// Adds pointers, in the order of their entries, that follow all existing ones.
+    pub(super) fn add(&mut self, mut pointers: Vec<Pointer>) {
+        let Some(start) = pointers.first().map(|first| first.offset()) else {
             return;
-        }
-        run.sort_unstable();
-        self.0.push(Arc::new(run));
+        };
+        pointers.sort_unstable();
+        let pointers = Arc::new(pointers);
+        self.0.push(Run { start, pointers });
         while let Some(merged) = self.like_the_last() {
-            let run = in_order(&self.0[merged..]);
-            self.0.truncate(merged);
-            self.0.push(Arc::new(run));
+            self.0[merged].pointers = Arc::new(in_order(&self.0[merged..]));
+            self.0.truncate(merged + 1);
         }
     }
 
     /// Position of the first run that must be merged with the last one, if a merge is due.
     fn like_the_last(&self) -> Option<usize> {
-        let class = |run: &Arc<Vec<Pointer>>| run.len().ilog2() / RUNS_MERGED_AT_ONCE.ilog2();
+        let class = |run: &Run| run.pointers.len().ilog2() / RUNS_MERGED_AT_ONCE.ilog2();
         let last = class(self.0.last()?);
         let alike = self.0.iter().rev().take_while(|run| class(run) <= last).count();
         (alike >= RUNS_MERGED_AT_ONCE).then(|| self.0.len() - alike)
@@ -141,32 +108,28 @@ impl Runs {
         in_order(&self.0)
     }
 
-    /// Like [`newest`], for all runs; later runs have newer entries.
-    pub(super) fn newest(
-        &self,
-        key: &[u8],
-        at: Revision,
-        read: &mut dyn FnMut(u64) -> Result<Entry, StoreError>,
-    ) -> Result<Option<Entry>, StoreError> {
-        for run in self.0.iter().rev() {
-            let found = newest(&mut &run[..], key, at, read)?;
-            if found.is_some() {
-                return Ok(found);
+    /// Like [`last_in`], for all runs.
+    pub(super) fn last_in(&self, hash: u32, offsets: &Range<u64>) -> Option<u64> {
+        let begun = self.0.partition_point(|run| run.start < offsets.end);
+        for run in self.0[..begun].iter().rev() {
+            let found = last_in(&run.pointers, hash, offsets);
+            if found.is_some() || run.start <= offsets.start {
+                return found;
             }
         }
-        Ok(None)
+        None
     }
 }
 
-fn in_order(runs: &[Arc<Vec<Pointer>>]) -> Vec<Pointer> {
-    let mut all = Vec::with_capacity(runs.iter().map(|run| run.len()).sum());
-    runs.iter().for_each(|run| all.extend_from_slice(run));
+fn in_order(runs: &[Run]) -> Vec<Pointer> {
+    let mut all = Vec::with_capacity(runs.iter().map(|run| run.pointers.len()).sum());
+    runs.iter().for_each(|run| all.extend_from_slice(&run.pointers));
     // The stable sort detects the sorted runs and merges them.
     all.sort();
     all
 }
 
-/// Appends one page with at most [`PAGE_ENTRIES`] pointers.
+/// Appends one page with at most [`PAGE_ENTRIES`](super::format::PAGE_ENTRIES) pointers.
 pub(super) fn put_page(out: &mut Vec<u8>, pointers: &[Pointer]) {
     let start = out.len();
     out.put_u32_le(0);
@@ -181,22 +144,21 @@ pub(super) fn put_page(out: &mut Vec<u8>, pointers: &[Pointer]) {
 }
 
 /// A page of the index.
-pub(super) struct Page {
-    pub(super) number: usize,
-    bytes: Vec<u8>,
-}
+pub(super) struct Page(pub(super) Vec<Pointer>);
 
 impl Page {
-    /// Decodes a page; `None` if its checksum is wrong.
-    pub(super) fn decode(number: usize, bytes: Vec<u8>) -> Option<Page> {
+    /// Decodes a page with this number of pointers; `None` if its checksum is wrong.
+    pub(super) fn decode(bytes: &[u8], pointers: usize) -> Option<Page> {
         assert_eq!(bytes.len(), PAGE_BYTES, "pages are read whole");
-        (crc32c::crc32c(&bytes[4..]) == field(&bytes, 0)).then_some(Page { number, bytes })
+        let pointer = |bytes| Pointer::new(field(bytes, 0), field(bytes, 4));
+        let page = || Page(bytes[8..][..pointers * 8].chunks_exact(8).map(pointer).collect());
+        (crc32c::crc32c(&bytes[4..]) == field(bytes, 0)).then(page)
     }
+}
 
-    /// The pointer at position `at` of the page.
-    pub(super) fn pointer(&self, at: usize) -> Pointer {
-        assert!(at < PAGE_ENTRIES, "place {at} of a page");
-        Pointer::new(field(&self.bytes, 8 + at * 8), field(&self.bytes, 12 + at * 8))
+impl Item for Page {
+    fn size_bytes(&self) -> usize {
+        size_of_val(&self.0[..])
     }
 }
 
@@ -208,6 +170,7 @@ fn field(bytes: &[u8], at: usize) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::history::format::key_hash;
 
     #[test]
     fn runs_hold_everything_in_order_and_stay_few() {
@@ -224,9 +187,16 @@ mod tests {
             runs.add(run);
             most = most.max(runs.0.len());
         }
-        assert!(runs.0.iter().all(|run| run.is_sorted()));
+        assert!(runs.0.iter().all(|run| run.pointers.is_sorted()));
         assert!(most <= 40, "{most} runs of {} pointers", all.len());
         all.sort_unstable();
         assert_eq!(runs.all(), all);
+        let rng = &mut fastrand::Rng::with_seed(1);
+        for _ in 0..2000 {
+            let (key, start) = (rng.u32(..977), rng.u64(..all.len() as u64));
+            let offsets = start..(start + rng.u64(..2000)).min(all.len() as u64);
+            let expected = offsets.clone().rfind(|offset| offset % 977 == u64::from(key));
+            assert_eq!(runs.last_in(key_hash(&key.to_le_bytes()), &offsets), expected);
+        }
     }
 }

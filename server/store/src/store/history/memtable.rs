@@ -4,15 +4,19 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
+use bytes::Bytes;
 use raftkv_protocol::Revision;
 use raftkv_raft::simulation::mark;
 
 use super::buffer::EventBlock;
+use super::cache::Cache;
 use super::compressing::{CompressedValues, compressed};
-use super::file::{Blocks, Scan, Sealed, stride_before};
+use super::file::{Blocks, Scan, Sealed, Segment, stride_before};
 use super::format::{EVENT_STRIDE_BYTES, Entry, HEADER_BYTES, Span, Stride};
-use super::index::{Pointer, Runs, newest};
+use super::index::{Pointer, Runs};
 use super::names::{Content, FileId};
+use super::pending::PendingIndex;
+use super::search::{Bounds, Indexed, Located, Part};
 use super::stream::Stream;
 use crate::disk::{Disk, DiskFile};
 use crate::store::compression::Compressor;
@@ -37,13 +41,22 @@ struct Open<F> {
     /// Writer of the file, as of the last successful write. Created by the first one.
     stream: Option<Stream<F>>,
     strides: Vec<Stride>,
-    runs: Runs,
+    runs: Arc<Runs>,
     /// Blocks that are not in the file yet, in order.
     pending: VecDeque<Arc<EventBlock>>,
     /// End of the last pending block, if none of them shrinks.
     end: u64,
     events: u64,
     span: Span,
+}
+
+impl<F> Open<F> {
+    /// Returns whether a pending block begins at or before this revision.
+    fn has_pending_by(&self, revision: Revision) -> bool {
+        self.pending
+            .front()
+            .is_some_and(|block| block.header.first <= revision)
+    }
 }
 
 #[derive(Debug)]
@@ -60,6 +73,8 @@ pub(super) struct MemtableHistory<F> {
     events: RwLock<Events<F>>,
     images: OnceLock<Arc<Sealed<F>>>,
     compressed: Mutex<CompressedValues>,
+    /// Locked before `events`, if both are needed.
+    pending_index: Mutex<Arc<PendingIndex>>,
 }
 
 impl<F: DiskFile> MemtableHistory<F> {
@@ -69,7 +84,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             written: None,
             stream: None,
             strides: Vec::new(),
-            runs: Runs::default(),
+            runs: Arc::default(),
             pending: VecDeque::new(),
             end: HEADER_BYTES as u64,
             events: 0,
@@ -86,6 +101,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             events: RwLock::new(Events::Open(Box::new(open))),
             images: OnceLock::new(),
             compressed: Mutex::default(),
+            pending_index: Mutex::default(),
         }
     }
 
@@ -97,6 +113,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             events: RwLock::new(Events::Sealed(Arc::new(events))),
             images: OnceLock::from(Arc::new(images)),
             compressed: Mutex::default(),
+            pending_index: Mutex::default(),
         }
     }
 
@@ -112,6 +129,10 @@ impl<F: DiskFile> MemtableHistory<F> {
     /// The compressed values of the written events. The flush takes them.
     pub(super) fn compressed_values(&self) -> MutexGuard<'_, CompressedValues> {
         self.compressed.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn pending_index(&self) -> MutexGuard<'_, Arc<PendingIndex>> {
+        self.pending_index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn file_id(&self, content: Content) -> FileId {
@@ -289,7 +310,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             })
             .collect();
         let mut runs = self.read(|events| match events {
-            Events::Open(open) => open.runs.clone(),
+            Events::Open(open) => Runs::clone(&open.runs),
             Events::Sealed(_) => panic!("a sealed memtable has nothing to write"),
         });
         runs.add(pointers);
@@ -297,7 +318,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             let Events::Open(open) = events else {
                 panic!("only the writer seals a memtable");
             };
-            open.runs = runs;
+            open.runs = Arc::new(runs);
             open.written = Some(stream.blocks());
             open.stream = Some(stream);
             for placed in batch {
@@ -315,6 +336,7 @@ impl<F: DiskFile> MemtableHistory<F> {
             }
             open.pending.drain(..batch.len());
         });
+        *self.pending_index() = Arc::default();
     }
 
     /// Adds index and footer durably. All events must be written; no more can be added.
@@ -333,37 +355,106 @@ impl<F: DiskFile> MemtableHistory<F> {
         Ok(())
     }
 
-    /// The newest event of `key` at or below revision `at`.
-    pub(super) fn newest(&self, key: &[u8], at: Revision) -> Result<Option<Entry>, StoreError> {
-        // Clones the references under the lock and reads without it.
-        let look = self.read(|events| match events {
-            Events::Sealed(sealed) => Look::Sealed(Arc::clone(sealed)),
-            Events::Open(open) => Look::Open {
-                pending: open.pending.iter().cloned().collect(),
-                runs: open.runs.clone(),
-                blocks: open.written.clone(),
-            },
-        });
-        let (pending, runs, blocks) = match look {
-            Look::Sealed(sealed) => {
-                let mut read = |offset| sealed.blocks.entry(offset);
-                return newest(&mut sealed.pointers(), key, at, &mut read);
-            }
-            Look::Open {
-                pending,
-                runs,
-                blocks,
-            } => (pending, runs, blocks),
-        };
-        for block in pending.iter().rev() {
-            if let Some(entry) = newest_in_block(block, key, at) {
+    /// The newest event of `key` after one revision up to another one.
+    pub(super) fn newest(
+        &self,
+        key: &[u8],
+        (after, mut through): (Revision, Revision),
+        cache: &Cache,
+    ) -> Result<Option<Entry>, StoreError> {
+        while let Some(Located { part, bounds, before }) = self.locate((after, through), cache) {
+            if let Some(entry) = part.newest(key, &bounds)? {
                 return Ok(Some(entry));
             }
+            through = before;
         }
-        match blocks {
-            Some(blocks) => runs.newest(key, at, &mut |offset| blocks.entry(offset)),
-            None => Ok(None),
+        Ok(None)
+    }
+
+    /// The part with the newest events after one revision up to another one; `None` if the memtable has none. It can be
+    /// read without a lock.
+    pub(super) fn locate<'c>(
+        &self,
+        revisions @ (after, through): (Revision, Revision),
+        cache: &'c Cache,
+    ) -> Option<Located<'c, F>> {
+        let in_file = |part, strides: &[Stride], span: Span| {
+            (after.max(span.before) < through).then(|| Located {
+                part,
+                bounds: Bounds::of(strides, revisions),
+                before: span.before,
+            })
+        };
+        loop {
+            let located = self.read(|events| match events {
+                Events::Sealed(sealed) => {
+                    let part = Part::Sealed(Arc::clone(sealed), cache);
+                    Some(in_file(part, &sealed.strides, sealed.footer.span))
+                }
+                Events::Open(open) if after < through && open.has_pending_by(through) => None,
+                Events::Open(open) => Some(open.written.clone().and_then(|blocks| {
+                    let part = Part::Written(blocks, Arc::clone(&open.runs));
+                    in_file(part, &open.strides, open.span)
+                })),
+            });
+            if let Some(located) = located.or_else(|| self.locate_pending(revisions).map(Some)) {
+                return located;
+            }
         }
+    }
+
+    /// Like [`MemtableHistory::locate`], for the pending blocks. `None`: they have just been written.
+    fn locate_pending<'c>(&self, revisions @ (_, through): (Revision, Revision)) -> Option<Located<'c, F>> {
+        let mut index = self.pending_index();
+        let missing = self.read(|events| match events {
+            Events::Open(open) if open.has_pending_by(through) => index.missing(&open.pending, through),
+            Events::Open(_) | Events::Sealed(_) => None,
+        });
+        let Some(missing) = missing else {
+            *index = Arc::default();
+            return None;
+        };
+        if !missing.is_empty() {
+            Arc::make_mut(&mut index).extend(missing);
+        }
+        Some(Located {
+            bounds: Bounds::of(index.strides(), revisions),
+            before: Revision(index.strides()[0].first.0 - 1),
+            part: Part::Pending(Arc::clone(&index)),
+        })
+    }
+
+    /// The segment with a revision of this memtable.
+    pub(super) fn segment_of(&self, revision: Revision) -> Segment<F> {
+        let revisions = |span: Span| (Revision(span.before.0 + 1), span.last);
+        self.read(|events| match events {
+            Events::Sealed(sealed) => {
+                let all = revisions(sealed.footer.span);
+                Segment::of_file(&sealed.blocks, &sealed.strides, all, revision)
+            }
+            Events::Open(open) if open.has_pending_by(revision) => {
+                let begun = open
+                    .pending
+                    .partition_point(|block| block.header.first <= revision);
+                let block = &open.pending[begun - 1];
+                Segment {
+                    revisions: block.revisions(),
+                    scan: Scan::memory(block.bytes.clone()),
+                }
+            }
+            Events::Open(open) => {
+                let (first, last) = revisions(open.span);
+                let next = open.pending.front();
+                let written = (first, next.map_or(last, |next| Revision(next.header.first.0 - 1)));
+                match &open.written {
+                    Some(blocks) => Segment::of_file(blocks, &open.strides, written, revision),
+                    None => Segment {
+                        revisions: written,
+                        scan: Scan::memory(Bytes::new()),
+                    },
+                }
+            }
+        })
     }
 
     /// Last revision of the last batch with a log time of at most `log_time_us`; `None` if all batches are
@@ -411,32 +502,4 @@ impl<F: DiskFile> MemtableHistory<F> {
             }
         })
     }
-}
-
-enum Look<F> {
-    Sealed(Arc<Sealed<F>>),
-    Open {
-        pending: Vec<Arc<EventBlock>>,
-        runs: Runs,
-        blocks: Option<Blocks<F>>,
-    },
-}
-
-fn newest_in_block(block: &EventBlock, key: &[u8], at: Revision) -> Option<Entry> {
-    if block.header.first > at {
-        return None;
-    }
-    let hash = super::format::key_hash(key);
-    let of_hash = block
-        .pointers
-        .iter()
-        .rev()
-        .filter(|pointer| pointer.hash() == hash);
-    of_hash
-        .map(|pointer| {
-            let mut scan: Scan<crate::disk::RealFile> = Scan::memory(block.bytes.clone());
-            scan.skip(pointer.offset());
-            scan.entry().expect("a block in memory is valid")
-        })
-        .find(|entry| entry.revision <= at && entry.key == key)
 }

@@ -7,7 +7,7 @@
 //! that it had none. The state of a key at a retained revision R is
 //! ```text
 //! its current record, if that is not newer than R
-//! else its newest event at or below R
+//! else its newest event at or below R in the memtable that has R
 //! else its before-image from the first memtable that changed the key only after R
 //! else its state at or below R in the layers (memtables, LSM store)
 //! ```
@@ -36,6 +36,7 @@
 //! - Events that wait to be written, and 2 MiB of written blocks, whose memory later batches reuse.
 //! - For unflushed memtables the compressed form of their large values, up to 20 MiB each.
 //! - For unsealed memtables 8 bytes for each event (the index; twice as much while it is merged).
+//! - A cache of up to 24 MiB, which only readers fill.
 //! - For sealed ones 4 bytes for every 511 entries, and 16 for each 64 KiB of events or 32 KiB of
 //!   before-images: about 1 MiB for each GiB.
 //! - An iterator over events keeps a chunk of 64 KiB, or one larger entry. A historical range read keeps 32
@@ -60,11 +61,16 @@
 //! file.rs        one file: blocks, sealing, reading
 //! stream.rs      sequential writes to a file
 //! index.rs       index of a key's entries
+//! pending.rs     index of the events that wait to be written
+//! search.rs      search for the entries of a key
+//! cache.rs       cache of index pages and origins
 //! format.rs      file format
 //! names.rs       file names
 //! view.rs        HistoryView: history as of one moment, for readers
 //! events.rs      all events of a range of revisions
-//! changes.rs     keys changed between two revisions; time and author of a revision
+//! changes.rs     keys changed between two revisions
+//! window.rs      latest changes of a range of keys
+//! origins.rs     time and author of a revision
 //! past.rs        Past: historical reads of records and ranges
 //! range.rs       key ranges and directions
 //! limits.rs      limits and statistics
@@ -78,6 +84,7 @@
 
 mod bookmarks;
 mod buffer;
+mod cache;
 mod changes;
 mod compressing;
 mod damage;
@@ -93,11 +100,14 @@ mod limits;
 mod memtable;
 mod names;
 mod open;
+mod origins;
 mod past;
+mod pending;
 #[cfg(any(test, feature = "simulation"))]
 mod planted;
 mod range;
 mod repair;
+mod search;
 mod shared;
 #[cfg(feature = "simulation")]
 pub mod simulation;
@@ -106,9 +116,9 @@ mod stream;
 mod tests;
 mod transfer;
 mod view;
+mod window;
 
 pub use buffer::{EventBlock, EventBuffer, MAX_REPLACED_BYTES, Replaced};
-pub use changes::Origin;
 pub(super) use changes::SortedKeys;
 pub(super) use compressing::CompressedValues;
 pub use damage::HistoryRepair;
@@ -118,7 +128,10 @@ pub use handle::History;
 pub use images::ImageWriter;
 pub use limits::{HistoryLimits, HistoryStatistics, MemtableHistoryStatistics};
 pub use names::store_of;
+pub use origins::Origin;
+pub(super) use past::BeforeChange;
 pub use past::{Known, Layers, Past, PastRange};
 pub use range::{Direction, KeyRange};
 pub use transfer::{HistoryFile, IncomingFile};
 pub use view::HistoryView;
+pub(super) use window::Window;

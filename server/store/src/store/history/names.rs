@@ -3,7 +3,7 @@
 use crate::store::{MemtableNumber, StoreNumber};
 
 /// Content of a history file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Content {
     Events,
     Images,

@@ -23,9 +23,28 @@ pub enum Known {
     Record(LazyRecord),
     /// The key did not exist.
     Absent,
-    /// A memtable changed the key both before and after the revision, so only history has the state in
+    /// A memtable changed the key both before and after the revision, so only its events have the state in
     /// between.
+    Changed {
+        /// Revision of the memtable's first change of the key.
+        first_revision: Revision,
+        /// The record in the older layers, with a resolved lineage.
+        replaced: Option<LazyRecord>,
+    },
+    /// Only history has the state.
     Unknown,
+}
+
+/// The record that a key had right before one of its changes.
+///
+/// The lineage of a blind put counts on from the record before its memtable's first change of the key. A reader that goes
+/// through the keys in order has that record at hand, and passes it on to save the search for it.
+#[derive(Debug)]
+pub(in crate::store) struct BeforeChange {
+    /// Revision of the change.
+    pub(in crate::store) revision: Revision,
+    /// The record, with a resolved lineage; `None`: the key did not exist.
+    pub(in crate::store) record: Option<LazyRecord>,
 }
 
 impl<V: Into<Value>> From<Option<Stored<V>>> for Known {
@@ -156,7 +175,7 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
     /// # Errors
     /// If the disk fails or a file is damaged.
     pub fn resolve(&self, key: &[u8], slot: Slot) -> Result<Option<Record>, HistoryError> {
-        let resolved = self.resolve_slot(key, slot)?;
+        let resolved = self.resolve_slot(key, slot, None)?;
         Ok(resolved.map(|stored| record(&stored)))
     }
 
@@ -169,31 +188,67 @@ impl<F: DiskFile, L: Layers> Past<F, L> {
         match newest {
             Some(Slot::Live(stored)) if stored.mod_revision <= at => Ok(Some(stored.into())),
             Some(Slot::Deleted(revision)) if revision <= at => Ok(None),
-            Some(_) | None => match self.known_before(key, at)? {
-                Some(slot) => self.resolve_slot(key, slot),
-                None => Ok(None),
-            },
+            Some(_) | None => self.search(key, at, None),
         }
     }
 
-    /// State of `key` at revision `at`, if the current record is newer.
-    fn known_before(&self, key: &[u8], at: Revision) -> Result<Option<Slot<Value>>, StoreError> {
-        // The layers have the last state of a damaged memtable, and its earlier states are refused.
-        match self.view.explained_after(key, self.view.damaged_through, at)? {
+    /// Record of `key` at revision `at`, without a look at its current record.
+    pub(in crate::store) fn search(
+        &self,
+        key: &[u8],
+        at: Revision,
+        known: Option<&BeforeChange>,
+    ) -> Result<Option<LazyRecord>, StoreError> {
+        match self.unresolved_at(key, at, known)? {
+            Some(slot) => self.resolve_slot(key, slot, known),
+            None => Ok(None),
+        }
+    }
+
+    fn unresolved_at(
+        &self,
+        key: &[u8],
+        at: Revision,
+        known: Option<&BeforeChange>,
+    ) -> Result<Option<Slot<Value>>, StoreError> {
+        if let Some(known) = known.filter(|known| known.revision.0 == at.0 + 1) {
+            return Ok(known.record.clone().map(Slot::Live));
+        }
+        // What earlier memtables have left is in a before-image or in the layers, so their events are not searched.
+        let from = self.view.before_memtable_after(at);
+        match self.view.explained_after(key, from, at)? {
             Some(explained) => Ok(explained),
             None => Ok(self.layers.newest_at_or_below(key, at)?.map(Slot::into)),
         }
+    }
+
+    /// The record from which the lineage of a blind put counts on; `None` for any other slot.
+    pub(in crate::store) fn below_blind_puts(
+        &self,
+        key: &[u8],
+        slot: &Slot,
+    ) -> Result<Option<BeforeChange>, StoreError> {
+        let Some(Lineage::Over { first, .. }) = slot.live().map(|stored| stored.lineage) else {
+            return Ok(None);
+        };
+        Ok(Some(BeforeChange {
+            revision: first,
+            record: self.search(key, Revision(first.0 - 1), None)?,
+        }))
     }
 
     pub(in crate::store) fn resolve_slot<V>(
         &self,
         key: &[u8],
         slot: Slot<V>,
+        known: Option<&BeforeChange>,
     ) -> Result<Option<Stored<V>>, StoreError> {
         let Slot::Live(stored) = slot else {
             return Ok(None);
         };
-        stored.resolved_by(|at| self.known_before(key, at)).map(Some)
+        stored
+            .resolved_by(|at| self.unresolved_at(key, at, known))
+            .map(Some)
     }
 }
 
@@ -247,13 +302,29 @@ impl<F: DiskFile, L: Layers> PastRange<'_, F, L> {
             (Some(image), _) if image.first_revision > self.at => image.stored.map(owned),
             (_, Known::Record(stored)) if !has_changed_since => Some(stored),
             (None, Known::Absent) => None,
-            _ => {
-                mark("history: key of a past range searched");
-                let newest = self.past.layers.newest(&key)?;
-                self.past.state_at(&key, newest, self.at)?
-            }
+            (Some(image), _) => self.search(&key, image.first_revision, image.stored)?,
+            (
+                None,
+                Known::Changed {
+                    first_revision,
+                    replaced,
+                },
+            ) => self.search(&key, first_revision, replaced)?,
+            (None, Known::Record(_) | Known::Unknown) => self.past.search(&key, self.at, None)?,
         };
         Ok(Some((key, stored)))
+    }
+
+    /// Record of a key that the memtable of the revision has changed before it, first at `revision`.
+    fn search(
+        &self,
+        key: &[u8],
+        revision: Revision,
+        record: Option<LazyRecord>,
+    ) -> Result<Option<LazyRecord>, StoreError> {
+        mark("history: key of a past range searched");
+        self.past
+            .search(key, self.at, Some(&BeforeChange { revision, record }))
     }
 
     /// The next key of all inputs, in the given direction.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use raftkv_protocol::Revision;
 
+use super::cache::Cache;
 use super::damage::Losses;
 use super::format::Span;
 use super::memtable::MemtableHistory;
@@ -42,6 +43,7 @@ pub(super) struct Shared<D: Disk> {
     pub(super) kept: RwLock<Kept<D::File>>,
     /// Held while events are written or files are deleted.
     pub(super) writer: Mutex<()>,
+    pub(super) cache: Arc<Cache>,
     pub(super) pending_bytes: AtomicU64,
     pub(super) trimmed_events: AtomicU64,
     stopped: AtomicBool,
@@ -54,6 +56,7 @@ impl<D: Disk> Shared<D> {
             store,
             kept: RwLock::new(kept),
             writer: Mutex::new(()),
+            cache: Arc::default(),
             pending_bytes: AtomicU64::new(0),
             trimmed_events: AtomicU64::new(0),
             stopped: AtomicBool::new(false),

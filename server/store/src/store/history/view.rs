@@ -6,15 +6,16 @@ use bytes::Bytes;
 use raftkv_protocol::Revision;
 
 use super::bookmarks::BookmarkedImages;
+use super::cache::Cache;
 use super::error::HistoryError;
 use super::events::Events;
-use super::file::Sealed;
-use super::format::Bad;
+use super::file::{Sealed, bad_file};
+use super::format::{Bad, Entry};
 use super::images::decode_image;
-use super::index::newest;
 use super::memtable::MemtableHistory;
 use super::names::Content;
 use super::range::{Direction, KeyRange};
+use super::search::{Bounds, Indexed};
 use super::shared::{Kept, MemtableHistories};
 use super::transfer::HistoryFile;
 use crate::disk::DiskFile;
@@ -30,6 +31,16 @@ pub struct HistoryView<F> {
     oldest_kept: Revision,
     /// See [`Kept::damaged_through`].
     pub(super) damaged_through: Revision,
+    pub(super) cache: Arc<Cache>,
+}
+
+/// An event that was found by its key.
+#[derive(Debug)]
+pub(in crate::store) struct KeyChange {
+    /// New state of the key. The lineage is not resolved.
+    pub(in crate::store) slot: Slot,
+    /// The author in the event, for [`HistoryView::origin`].
+    pub(in crate::store) author: Bytes,
 }
 
 impl<F> Clone for HistoryView<F> {
@@ -39,17 +50,19 @@ impl<F> Clone for HistoryView<F> {
             readable_from: self.readable_from,
             damaged_through: self.damaged_through,
             oldest_kept: self.oldest_kept,
+            cache: Arc::clone(&self.cache),
         }
     }
 }
 
 impl<F: DiskFile> HistoryView<F> {
-    pub(super) fn new(kept: &Kept<F>) -> HistoryView<F> {
+    pub(super) fn new(kept: &Kept<F>, cache: &Arc<Cache>) -> HistoryView<F> {
         HistoryView {
             memtables: kept.memtables.clone(),
             readable_from: kept.readable_from,
             oldest_kept: kept.oldest_readable(),
             damaged_through: kept.damaged_through(),
+            cache: Arc::clone(cache),
         }
     }
 
@@ -88,7 +101,7 @@ impl<F: DiskFile> HistoryView<F> {
     /// # Errors
     /// If the disk fails or a file is damaged.
     pub fn newest_event(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
-        newest_of(self.readable(), key, at)
+        self.newest_slot(self.readable(), key, at)
     }
 
     /// Like [`HistoryView::newest_event`], but only for revisions after `from`.
@@ -98,8 +111,48 @@ impl<F: DiskFile> HistoryView<F> {
         from: Revision,
         at: Revision,
     ) -> Result<Option<Slot>, StoreError> {
-        let newest = newest_of(self.changed_after(from), key, at)?;
-        Ok(newest.filter(|slot| slot.mod_revision() > from))
+        Ok(self.last_change(key, (from, at))?.map(|change| change.slot))
+    }
+
+    /// The newest event of `key` after one revision up to another one.
+    pub(in crate::store) fn last_change(
+        &self,
+        key: &[u8],
+        revisions @ (after, _): (Revision, Revision),
+    ) -> Result<Option<KeyChange>, StoreError> {
+        self.last_change_in(self.changed_after(after), key, revisions)
+    }
+
+    fn last_change_in(
+        &self,
+        memtables: &[Arc<MemtableHistory<F>>],
+        key: &[u8],
+        revisions @ (_, through): (Revision, Revision),
+    ) -> Result<Option<KeyChange>, StoreError> {
+        let end = memtables.partition_point(|g| g.span().before < through);
+        for memtable in memtables[..end].iter().rev() {
+            let Some(Entry { record, author, .. }) = memtable.newest(key, revisions, &self.cache)? else {
+                continue;
+            };
+            let id = memtable.file_id(Content::Events);
+            let slot = decode_slot(record).map_err(|bad| bad_file(id, 0, bad))?;
+            return Ok(Some(KeyChange { slot, author }));
+        }
+        Ok(None)
+    }
+
+    fn newest_slot(
+        &self,
+        memtables: &[Arc<MemtableHistory<F>>],
+        key: &[u8],
+        at: Revision,
+    ) -> Result<Option<Slot>, StoreError> {
+        let change = self.last_change_in(memtables, key, (Revision(0), at))?;
+        Ok(change.map(|change| change.slot))
+    }
+
+    fn image_of(&self, images: &Sealed<F>, key: &[u8]) -> Result<Option<Entry>, StoreError> {
+        images.indexed(&self.cache).newest(key, &Bounds::ALL)
     }
 
     /// Like [`HistoryView::newest_event`], but only for memtables after `flushed`, that is for changes
@@ -116,7 +169,7 @@ impl<F: DiskFile> HistoryView<F> {
         // A memtable whose before-images were dropped is unreadable before its ingest commits, but still counts.
         let memtables = &self.memtables;
         let begin = memtables.partition_point(|memtable| Some(memtable.number) <= flushed);
-        newest_of(&memtables[begin..], key, at)
+        self.newest_slot(&memtables[begin..], key, at)
     }
 
     /// Returns whether a trim or a repair can have dropped events that an LSM store with the memtables up to `flushed` lacks.
@@ -143,7 +196,7 @@ impl<F: DiskFile> HistoryView<F> {
             if memtable.is_given_up() {
                 break;
             }
-            let image = image_of(images, key)?;
+            let image = self.image_of(images, key)?;
             let Some(entry) = image.filter(|entry| entry.revision > at) else {
                 continue;
             };
@@ -190,12 +243,14 @@ impl<F: DiskFile> HistoryView<F> {
         let Some(images) = memtable.images() else {
             return Ok(None);
         };
-        match image_of(images, key)? {
+        match self.image_of(images, key)? {
             Some(entry) if entry.revision == revision => {
                 let bad = |what| images.blocks.bad(0, Bad::Damaged(what));
                 Ok(Some(decode_image(entry.record).map_err(bad)?.map(Slot::Live)))
             }
-            Some(_) => Ok(newest_of(std::slice::from_ref(memtable), key, at)?.map(|slot| Some(slot.into()))),
+            Some(_) => Ok(self
+                .newest_slot(std::slice::from_ref(memtable), key, at)?
+                .map(|slot| Some(slot.into()))),
             None => Ok(None),
         }
     }
@@ -206,6 +261,12 @@ impl<F: DiskFile> HistoryView<F> {
         &readable[start..]
     }
 
+    /// The readable memtable that has this revision.
+    pub(super) fn memtable_of(&self, revision: Revision) -> Option<&Arc<MemtableHistory<F>>> {
+        let first = self.changed_after(Revision(revision.0.checked_sub(1)?)).first();
+        first.filter(|memtable| memtable.span().before < revision)
+    }
+
     /// The last revision of a gap that begins after `at`. A recovery creates such a gap. Returns `at` if
     /// there is none.
     #[must_use]
@@ -213,17 +274,6 @@ impl<F: DiskFile> HistoryView<F> {
         let readable = self.readable();
         let memtable = readable.get(readable.partition_point(|g| g.span().last < at));
         memtable.and_then(|g| g.ends_without_events()).unwrap_or(at)
-    }
-
-    /// The last revision before the gaps that reach `at`. Returns `at` if it lies in no gap.
-    pub(in crate::store) fn before_gap(&self, at: Revision) -> Revision {
-        let readable = self.readable();
-        let begun = &readable[..readable.partition_point(|g| g.span().before < at)];
-        let gaps = begun
-            .iter()
-            .rev()
-            .take_while(|g| g.ends_without_events().is_some());
-        gaps.last().map_or(at, |first| first.span().before)
     }
 
     /// The floor of the import that has skipped revision `at`; `None` if no import has.
@@ -327,30 +377,6 @@ impl<F: DiskFile> HistoryView<F> {
             .map(|images| BookmarkedImages::new(images.clone(), range.clone(), direction))
             .collect()
     }
-}
-
-/// The newest event of `key` at or below revision `at` in the given memtables.
-fn newest_of<F: DiskFile>(
-    memtables: &[Arc<MemtableHistory<F>>],
-    key: &[u8],
-    at: Revision,
-) -> Result<Option<Slot>, StoreError> {
-    let end = memtables.partition_point(|g| g.span().before < at);
-    for memtable in memtables[..end].iter().rev() {
-        let Some(entry) = memtable.newest(key, at)? else {
-            continue;
-        };
-        let id = memtable.file_id(Content::Events);
-        let slot =
-            Slot::decode(entry.record).map_err(|what| super::file::bad_file(id, 0, Bad::Damaged(what)))?;
-        return Ok(Some(slot));
-    }
-    Ok(None)
-}
-
-fn image_of<F: DiskFile>(images: &Sealed<F>, key: &[u8]) -> Result<Option<super::format::Entry>, StoreError> {
-    let mut read = |offset| images.blocks.entry(offset);
-    newest(&mut images.pointers(), key, Revision(u64::MAX), &mut read)
 }
 
 /// Decodes the slot in an event's record.

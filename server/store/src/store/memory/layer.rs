@@ -11,6 +11,8 @@ use std::hint::black_box;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use raftkv_protocol::Revision;
+
 use super::held_rows::{HeldRow, HeldRows};
 use super::memtable::Held;
 
@@ -96,6 +98,11 @@ impl Layer {
                 })
                 .collect(),
         })
+    }
+
+    /// Revision of the memtable's first change; `None` if it has none.
+    pub(in crate::store) fn first_revision(&self) -> Option<Revision> {
+        self.rows.get(0).map(|row| row.held.first_revision)
     }
 
     /// State of a key in this memtable.
@@ -207,6 +214,11 @@ pub(in crate::store) struct SortedRows<'l> {
 }
 
 impl SortedRows<'_> {
+    /// Number of the remaining rows.
+    pub(in crate::store) fn len(&self) -> usize {
+        self.run.len()
+    }
+
     /// Loads the next rows, and then their keys, into the processor's cache. They are scattered in memory, and
     /// independent loads run in parallel (`prefetch.rs`).
     fn prefetch(&self) {
@@ -243,7 +255,6 @@ impl DoubleEndedIterator for SortedRows<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftkv_protocol::Revision;
 
     use super::*;
     use crate::store::records::record::Slot;

@@ -1,13 +1,12 @@
 //! One page of the changes of a key or a range, or of the differences between two revisions.
 //!
 //! None scans the LSM store. The changes of a key are found through the index of the events. A diff looks
-//! up only keys that were written: it takes them from the events if these are few, and otherwise from the
-//! memtables and before-images of the interval, which are in key order.
+//! up only keys that were written, and reads at most two events for each.
 
 mod range_changes;
+mod written_keys;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_protocol::{MAX_PAGE_BYTES, Revision};
@@ -18,13 +17,44 @@ use super::state::State;
 use crate::disk::{Disk, DiskFile};
 use crate::store::base::BaseView;
 use crate::store::error::StoreError;
-use crate::store::history::{History, HistoryError, HistoryView, KeyRange, Origin, Past, SortedKeys};
+use crate::store::history::{BeforeChange, History, HistoryError, KeyRange, Layers, Origin, Past};
 use crate::store::records::reading::owned;
 use crate::store::records::record::{Slot, Stored};
+use written_keys::{FirstChange, Lists, WrittenKeys};
 
-/// Maximum number of keys that one page of a diff compares, after which other reads get their turn. Lower in
-/// tests, which have few keys.
-const MOST_COMPARED: usize = if cfg!(test) { 3 } else { 4096 };
+/// The work after which a page ends, so that other reads get their turn.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::store) struct PageLimits {
+    /// Number of keys that a page compares, and of the events in one revision of a window.
+    pub(in crate::store) keys: usize,
+    /// Effort of the search for keys or changes, in small entries. One stands for 256 bytes of a larger entry.
+    pub(in crate::store) page_effort: usize,
+}
+
+impl PageLimits {
+    /// Limits that correspond to a few tens of milliseconds.
+    pub(in crate::store) const USUAL: PageLimits = PageLimits {
+        keys: 4096,
+        page_effort: 1 << 15,
+    };
+
+    /// The simulator has few keys, and reaches only lower limits.
+    fn chosen() -> PageLimits {
+        let PageLimits { keys, page_effort } = PageLimits::USUAL;
+        PageLimits {
+            keys: if buggify("a page of history compares one key") {
+                1
+            } else {
+                keys
+            },
+            page_effort: if buggify("a page of history reads one window") {
+                1
+            } else {
+                page_effort
+            },
+        }
+    }
+}
 
 /// Upper bound of the size of an item without its key and values, in bytes.
 const ITEM_BYTES: usize = 400;
@@ -102,13 +132,6 @@ pub struct HistoryFound {
     pub archived: Bytes,
 }
 
-fn most_compared() -> usize {
-    match buggify("a page of history compares one key") {
-        true => 1,
-        false => MOST_COMPARED,
-    }
-}
-
 impl HistoryWanted {
     /// Reads the page.
     ///
@@ -118,6 +141,15 @@ impl HistoryWanted {
         &self,
         state: &State<V>,
         history: &History<D>,
+    ) -> Result<HistoryFound, HistoryError> {
+        self.read_within(state, history, PageLimits::chosen())
+    }
+
+    pub(in crate::store) fn read_within<V: BaseView, D: Disk>(
+        &self,
+        state: &State<V>,
+        history: &History<D>,
+        limits: PageLimits,
     ) -> Result<HistoryFound, HistoryError> {
         let past = Past::new(history, state.clone(), state.revision());
         let oldest_kept = self.oldest_kept.max(past.view().oldest_kept());
@@ -147,26 +179,25 @@ impl HistoryWanted {
         }
         let mut page = Gathering {
             past: &past,
+            state,
             interval: (from, to),
+            limits,
             items: Vec::new(),
+            origins: BTreeMap::new(),
             max_items: self.max_items as usize,
             bytes: 0,
         };
         let next = match &self.query {
             HistoryQuery::Archive(_) => unreachable!("a page for an archive was returned above"),
             HistoryQuery::Key(key) => page.changes(key)?.map(|to| (Bytes::new(), to)),
-            HistoryQuery::Changes { range, first } => page.range_changes(state, range, first)?,
-            HistoryQuery::Diff(range, _) => {
-                let keys = written_keys(state, past.view(), range, (from, to))?;
-                page.differences(keys)?.map(|key| (key, to))
-            }
+            HistoryQuery::Changes { range, first } => page.range_changes(range, first)?,
+            HistoryQuery::Diff(range, _) => page.differences(range)?.map(|key| (key, to)),
         };
-        let revisions = page.items.iter().map(|item| item.after.mod_revision());
         Ok(HistoryFound {
             from,
             to,
-            origins: past.view().origins(&revisions.collect())?,
             items: page.items,
+            origins: page.origins,
             next,
             archived: Bytes::new(),
         })
@@ -176,45 +207,114 @@ impl HistoryWanted {
 /// A page that is being read.
 struct Gathering<'p, F, V> {
     past: &'p Past<F, State<V>>,
+    state: &'p State<V>,
     interval: (Revision, Revision),
+    limits: PageLimits,
     items: Vec<Changed>,
+    origins: BTreeMap<Revision, Origin>,
     max_items: usize,
     bytes: usize,
 }
 
-impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
+impl<'p, F: DiskFile, V: BaseView> Gathering<'p, F, V> {
     /// Adds the changes of a key. Returns the newest revision of the next page.
     fn changes(&mut self, key: &Bytes) -> Result<Option<Revision>, HistoryError> {
-        let (oldest, mut at) = self.interval;
-        while let Some(change) = self.last_change(key, at)? {
-            let revision = change.mod_revision();
-            if !self.add(key, None, change) {
+        let (view, (oldest, mut at)) = (self.past.view(), self.interval);
+        let item = |after| Changed {
+            key: key.clone(),
+            before: None,
+            after,
+        };
+        while let Some(change) = view.last_change(key, (oldest, at))? {
+            let revision = change.slot.mod_revision();
+            if !self.add(item(self.resolved(key, change.slot, None)?), &change.author)? {
                 return Ok(Some(at));
             }
             at = Revision(revision.0 - 1);
         }
-        let first = self.past.stored_at(key, oldest)?;
-        let fits = first.is_none_or(|first| self.add(key, None, Slot::Live(owned(&first))));
-        Ok((!fits).then_some(at))
+        let Some(first) = self.past.stored_at(key, oldest)? else {
+            return Ok(None);
+        };
+        if !self.push(item(Slot::Live(owned(&first)))) {
+            return Ok(Some(at));
+        }
+        let origin = view.origin_of(key, first.mod_revision)?;
+        self.origins
+            .extend(origin.map(|origin| (first.mod_revision, origin)));
+        Ok(None)
     }
 
-    /// Adds those of `keys` that differ. Returns the first key of the next page.
-    fn differences(&mut self, mut keys: Union<'_>) -> Result<Option<Bytes>, HistoryError> {
-        let (from, to) = self.interval;
-        for _ in 0..most_compared() {
-            let Some(key) = keys.next()? else { break };
-            let Some(change) = self.last_change(&key, to)? else {
+    /// Adds the keys of a range that differ. Returns the first key of the next page.
+    fn differences(&mut self, range: &KeyRange) -> Result<Option<Bytes>, HistoryError> {
+        let mut keys = self.written_keys(range, self.interval)?;
+        for _ in 0..self.limits.keys {
+            let Some((key, firsts)) = keys.next()? else { break };
+            let Some((item, author)) = self.compare(&key, self.interval, &firsts)? else {
                 continue;
             };
-            let before = self.past.stored_at(&key, from)?;
-            if self.differ(before.as_ref(), change.live())?
-                && !self.add(&key, before.as_ref().map(owned), change)
-            {
+            if self.differ(item.before.as_ref(), item.after.live())? && !self.add(item, &author)? {
                 planted!("diff_loses_a_key_between_pages" => break);
                 return Ok(Some(key));
             }
         }
-        Ok(keys.next()?)
+        Ok(keys.next()?.map(|(key, _)| key))
+    }
+
+    /// The keys of a range that may have been written within an interval, from the cheaper of their two sources.
+    fn written_keys(
+        &self,
+        range: &KeyRange,
+        interval: (Revision, Revision),
+    ) -> Result<WrittenKeys<'p>, HistoryError> {
+        if let Some(key) = range.only_key() {
+            return Ok(WrittenKeys::of_keys([key].into_iter())?);
+        }
+        let view = self.past.view();
+        let lists = Lists::of(self.state, view, range, interval)?;
+        // All pages together read the lists once, but each page reads all events again. So n events cost up to
+        // n * n / max_items.
+        let break_even = lists.effort.saturating_mul(self.max_items).isqrt();
+        let most_effort = break_even.min(lists.effort).min(self.limits.page_effort);
+        Ok(match view.keys_of_few_events(range, interval, most_effort)? {
+            Some(keys) => WrittenKeys::of_keys(keys.into_iter())?,
+            None => lists.merged()?,
+        })
+    }
+
+    /// The last change of a key within an interval, with the record at its beginning and the author in the event. `firsts`
+    /// are the first changes from [`WrittenKeys::next`], or empty.
+    fn compare(
+        &self,
+        key: &Bytes,
+        (from, to): (Revision, Revision),
+        firsts: &[FirstChange],
+    ) -> Result<Option<(Changed, Bytes)>, StoreError> {
+        let Some(change) = self.past.view().last_change(key, (from, to))? else {
+            return Ok(None);
+        };
+        let firsts = &firsts[..firsts.partition_point(|first| first.revision <= to)];
+        let newest = match firsts.last() {
+            Some(first) => Some(first.before(key, self.state)?),
+            None => self.past.below_blind_puts(key, &change.slot)?,
+        };
+        let oldest = match firsts {
+            [first, _, ..] => Some(first.before(key, self.state)?),
+            [_] | [] => None,
+        };
+        // The key has kept its record from `from` until the first of these changes.
+        let unchanged_until = firsts
+            .first()
+            .map_or(from, |first| from.max(Revision(first.revision.0 - 1)));
+        let before = self
+            .past
+            .search(key, unchanged_until, oldest.as_ref().or(newest.as_ref()))?;
+        let before = before.map(|record| self.state.load(key, record)).transpose()?;
+        let item = Changed {
+            key: key.clone(),
+            before: before.as_ref().map(owned),
+            after: self.resolved(key, change.slot, newest.as_ref())?,
+        };
+        Ok(Some((item, change.author)))
     }
 
     /// Returns whether two records of a key differ. A renewal of the time to live is no difference: its undo
@@ -231,37 +331,39 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
             return Ok(old_us.saturating_sub(new_us) > DEADLINE_TOLERANCE_US);
         }
         // A renewal moves the deadline by the time between the two writes. It is assumed if that is unknown.
-        let origins = self.past.view().origins(&[old, new].into())?;
-        Ok(origins
-            .get(&old)
-            .zip(origins.get(&new))
-            .is_some_and(|(old, new)| {
-                new_us - old_us > new.log_time_us.saturating_sub(old.log_time_us) + DEADLINE_TOLERANCE_US
-            }))
+        let origin = |revision| self.past.view().origin(revision, &[]);
+        Ok(origin(old)?.zip(origin(new)?).is_some_and(|(old, new)| {
+            new_us - old_us > new.log_time_us.saturating_sub(old.log_time_us) + DEADLINE_TOLERANCE_US
+        }))
     }
 
-    /// The last change of a key up to revision `at`, if it is within the interval.
-    fn last_change(&self, key: &[u8], at: Revision) -> Result<Option<Slot>, StoreError> {
-        let event = self.past.view().newest_event_after(key, self.interval.0, at)?;
-        match event {
-            Some(live @ Slot::Live(_)) => {
-                let resolved = self.past.resolve_slot(key, live)?;
-                Ok(resolved.map(|stored| Slot::Live(owned(&stored))))
-            }
-            Some(Slot::Deleted(_)) | None => Ok(event),
+    /// A copy of the slot of an event, with a resolved lineage.
+    fn resolved(&self, key: &[u8], slot: Slot, known: Option<&BeforeChange>) -> Result<Slot, StoreError> {
+        let revision = slot.mod_revision();
+        let stored = self.past.resolve_slot(key, slot, known)?;
+        Ok(stored.map_or(Slot::Deleted(revision), |stored| Slot::Live(owned(&stored))))
+    }
+
+    /// Like [`Gathering::push`], and adds the origin of the change, given the author in its event.
+    fn add(&mut self, item: Changed, author: &[u8]) -> Result<bool, StoreError> {
+        let revision = item.after.mod_revision();
+        let fits = self.push(item);
+        if fits && !self.origins.contains_key(&revision) {
+            let origin = self.past.view().origin(revision, author)?;
+            self.origins.extend(origin.map(|origin| (revision, origin)));
         }
+        Ok(fits)
     }
 
     /// Adds an item, and returns whether it fits. The first one always does.
-    fn add(&mut self, key: &Bytes, before: Option<Stored>, after: Slot) -> bool {
-        let values = before.iter().chain(after.live());
-        self.bytes += ITEM_BYTES + key.len() + values.map(|stored| stored.value.len()).sum::<usize>();
+    fn push(&mut self, item: Changed) -> bool {
+        let values = item.before.iter().chain(item.after.live());
+        self.bytes += ITEM_BYTES + item.key.len() + values.map(|stored| stored.value.len()).sum::<usize>();
         let is_full = self.items.len() >= self.max_items || self.bytes > MAX_PAGE_BYTES as usize;
         if is_full && !self.items.is_empty() {
             return false;
         }
-        let key = key.clone();
-        self.items.push(Changed { key, before, after });
+        self.items.push(item);
         true
     }
 }
@@ -269,58 +371,4 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
 /// The parts of a record that a diff compares exactly.
 fn content(stored: &Stored) -> impl PartialEq {
     (&stored.value, stored.lease, stored.deadline_us.is_some())
-}
-
-/// All keys of a range that were written within an interval, and possibly others of the same memtables.
-fn written_keys<'a, F: DiskFile, V: BaseView>(
-    state: &'a State<V>,
-    view: &'a HistoryView<F>,
-    range: &KeyRange,
-    interval: (Revision, Revision),
-) -> Result<Union<'a>, HistoryError> {
-    let few = match range.only_key() {
-        Some(key) => Some([key].into()),
-        None => view.keys_of_few_events(range, interval)?,
-    };
-    let lists: Vec<SortedKeys<'a>> = match few {
-        Some(keys) => vec![Box::new(keys.into_iter().map(Ok))],
-        None => {
-            let mut lists = view.flushed_keys(range, interval)?;
-            lists.extend(state.keys_in_memtables(range, interval));
-            lists
-        }
-    };
-    Ok(Union::of(lists)?)
-}
-
-/// The keys of several sorted lists, ascending and without duplicates.
-struct Union<'a> {
-    lists: Vec<SortedKeys<'a>>,
-    /// The next key of each list, with the position of the list.
-    heads: BinaryHeap<Reverse<(Bytes, usize)>>,
-}
-
-impl<'a> Union<'a> {
-    fn of(lists: Vec<SortedKeys<'a>>) -> Result<Union<'a>, StoreError> {
-        let heads = BinaryHeap::new();
-        let mut union = Union { lists, heads };
-        (0..union.lists.len()).try_for_each(|list| union.advance(list))?;
-        Ok(union)
-    }
-
-    fn advance(&mut self, list: usize) -> Result<(), StoreError> {
-        let key = self.lists[list].next().transpose()?;
-        self.heads.extend(key.map(|key| Reverse((key, list))));
-        Ok(())
-    }
-
-    fn next(&mut self) -> Result<Option<Bytes>, StoreError> {
-        while let Some(Reverse((key, list))) = self.heads.pop() {
-            self.advance(list)?;
-            if self.heads.peek().is_none_or(|Reverse((next, _))| *next != key) {
-                return Ok(Some(key));
-            }
-        }
-        Ok(None)
-    }
 }

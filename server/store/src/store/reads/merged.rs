@@ -170,13 +170,19 @@ impl<'s> Merged<'s> {
             Some(stored) => Known::Record(stored),
             None => Known::Absent,
         };
+        let on_top = |replaced: Option<LazyRecord>, held: &Held| match held.slot.mod_revision() > at {
+            true => Known::Changed {
+                first_revision: held.first_revision,
+                replaced,
+            },
+            false => Known::from(held.slot.on_top_of(replaced)),
+        };
         let on = |beneath, held: &Held| match beneath {
             // The memtable changed the key after this revision, so the older layers have the state.
             beneath if held.first_revision > at => beneath,
-            Known::Unknown => Known::Unknown,
-            _ if held.slot.mod_revision() > at => Known::Unknown,
-            Known::Record(stored) => Known::from(held.slot.on_top_of(Some(stored))),
-            Known::Absent => Known::from(held.slot.on_top_of(None::<LazyRecord>)),
+            Known::Changed { .. } | Known::Unknown => Known::Unknown,
+            Known::Record(stored) => on_top(Some(stored), held),
+            Known::Absent => on_top(None, held),
         };
         let known = self.take_key(side, &key, of_base, on);
         Some(known.map(|known| (key, known)))

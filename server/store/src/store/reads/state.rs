@@ -12,8 +12,8 @@ use super::keys::{PresenceVisitor, visit_keys};
 use super::merged::{Merged, Records, Side};
 use crate::store::base::{BaseView, RowAndTombstoneIter};
 use crate::store::error::StoreError;
-use crate::store::history::{Direction, KeyRange, Known, Layers, SortedKeys};
-use crate::store::memory::layer::Layer;
+use crate::store::history::{Direction, KeyRange, Known, Layers};
+use crate::store::memory::layer::{Layer, SortedRows};
 use crate::store::memory::memtable::Held;
 use crate::store::memory::memtables::Memtables;
 use crate::store::records::reading::{flush_metadata_in, lazy_record_in, record_of_row};
@@ -238,23 +238,31 @@ impl<V: BaseView> State<V> {
         visit_keys(runs, &self.view, (range, at), visit)
     }
 
-    /// Sorted lists with the keys of a range that the memtables may have changed after `from` up to `to`.
-    pub(super) fn keys_in_memtables(
+    /// The sorted runs of a range in the memtables whose revisions are after `from` up to `to`, oldest memtable first. Each
+    /// has the position of its layer.
+    pub(super) fn rows_of_memtables(
         &self,
         range: &KeyRange,
         (from, to): (Revision, Revision),
-    ) -> Vec<SortedKeys<'_>> {
-        let mut lists: Vec<SortedKeys<'_>> = Vec::new();
-        for layer in &self.layers {
-            for rows in layer.range(&range.from, range.to.as_deref()) {
-                let rows = rows
-                    .filter(move |row| row.held.slot.mod_revision() > from && row.held.first_revision <= to);
-                lists.push(Box::new(
-                    rows.map(|row| Ok(Bytes::copy_from_slice(row.key.as_bytes()))),
-                ));
-            }
-        }
-        lists
+    ) -> impl Iterator<Item = (usize, SortedRows<'_>)> {
+        let is_within = move |revision| from < revision && revision <= to;
+        let layers = self.layers.iter().enumerate().rev();
+        layers
+            .filter(move |(_, layer)| layer.first_revision().is_some_and(is_within))
+            .flat_map(move |(position, layer)| {
+                let runs = layer.range(&range.from, range.to.as_deref());
+                runs.map(move |rows| (position, rows))
+            })
+    }
+
+    /// Record of a key below the layer at this position, which must not be in the LSM store yet.
+    pub(super) fn record_below(&self, position: usize, key: &[u8]) -> Result<Option<LazyRecord>, StoreError> {
+        let base = lazy_record_in(&self.view, key)?;
+        let older = self.layers[position + 1..].iter().rev();
+        // The LSM store has what the flushed memtables have.
+        let older = older.filter(|layer| layer.first_revision() > Some(self.flushed));
+        let slots = older.filter_map(|layer| layer.get(key));
+        Ok(slots.fold(base, |beneath, held| held.slot.on_top_of(beneath)))
     }
 
     /// The deadlines of the records that the LSM store lacks, in no order. Some can be outdated.

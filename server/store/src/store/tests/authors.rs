@@ -5,7 +5,7 @@ use raftkv_raft::{Entry, EntryKind, Term};
 
 use super::rig::{Applier, put};
 use crate::store::base::Base;
-use crate::store::history::KeyRange;
+use crate::store::history::{Event, KeyRange};
 use crate::store::{Applied, BatchAuthors, FlushMetadata, flush_metadata_in};
 
 fn announce(applier: &mut Applier, authors: &[Option<&str>]) {
@@ -24,12 +24,17 @@ fn write(applier: &mut Applier, now_ms: u64, ttl_ms: Option<u64>) -> Entry {
 
 /// The author of each revision; `-` for none.
 fn authors(applier: &Applier) -> String {
-    let revisions = (2..=applier.store.revision().0).map(Revision).collect();
-    let origins = applier.history().view().origins(&revisions).expect("all is kept");
-    origins
-        .values()
-        .map(|origin| origin.author.as_deref().unwrap_or("-"))
-        .collect()
+    let view = applier.history().view();
+    let events = view.events(Revision(2), applier.store.revision(), KeyRange::all());
+    let author = |event: Event| {
+        let origin = view.origin_of(&event.key, event.revision).expect("readable");
+        origin
+            .expect("all is kept")
+            .author
+            .unwrap_or_else(|| "-".to_owned())
+    };
+    let events = events.expect("all is kept");
+    events.map(|event| author(event.expect("readable"))).collect()
 }
 
 #[test]

@@ -9,6 +9,7 @@ use raftkv_protocol::{Command, Condition, Keys, Op, Previous, Record, Revision, 
 use super::rig::{Applier, put};
 use crate::store::base::Base;
 use crate::store::history::{HistoryError, KeyRange};
+use crate::store::reads::history_page::PageLimits;
 use crate::store::{
     HistoryFound, HistoryQuery, HistoryWanted, Since, Stored, flush_metadata_in, rewrite_flush_metadata,
 };
@@ -18,16 +19,38 @@ const KEYS: u8 = 8;
 #[derive(Clone, Debug)]
 enum Step {
     Put(u8, u8),
-    Delete { from: u8, keys: u8 },
+    Delete {
+        from: u8,
+        keys: u8,
+    },
+    /// Writes the pending events to their file.
+    Write,
     Freeze,
     Flush,
     Restart,
+}
+
+/// Limits that the few keys of these tests reach.
+const SMALL: PageLimits = PageLimits {
+    keys: 3,
+    page_effort: 4,
+};
+
+fn limits() -> impl Strategy<Value = PageLimits> {
+    let any = (1..6usize, 1..300usize).prop_map(|(keys, page_effort)| PageLimits { keys, page_effort });
+    prop_oneof![Just(SMALL), Just(PageLimits::USUAL), any]
+}
+
+/// One of the values is so large that three of its events fill a segment.
+fn value(number: u8) -> Vec<u8> {
+    vec![number; if number == 0 { 25_000 } else { 1 }]
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let step = prop_oneof![
         10 => (0..KEYS, 0..3u8).prop_map(|(key, value)| Step::Put(key, value)),
         3 => (0..KEYS, 1..7u8).prop_map(|(from, keys)| Step::Delete { from, keys }),
+        3 => Just(Step::Write),
         2 => Just(Step::Freeze),
         2 => Just(Step::Flush),
         1 => Just(Step::Restart),
@@ -43,8 +66,8 @@ fn run(steps: &[Step], memtables_bytes: u64) -> (Applier, States) {
     let mut states = States::from([(1, (0, vec![None; KEYS.into()]))]);
     for (now_ms, step) in (1..).zip(steps) {
         match *step {
-            Step::Put(key, value) => {
-                drop(applier.apply(now_ms, &put(&[key], &[value], Condition::Always, None)))
+            Step::Put(key, number) => {
+                drop(applier.apply(now_ms, &put(&[key], &value(number), Condition::Always, None)))
             }
             Step::Delete { from, keys } => {
                 let keys = Keys::Range {
@@ -63,6 +86,7 @@ fn run(steps: &[Step], memtables_bytes: u64) -> (Applier, States) {
                     }),
                 );
             }
+            Step::Write => applier.history().write_pending().expect("room"),
             Step::Freeze => applier.freeze(),
             Step::Flush => applier.flush_memtable(),
             Step::Restart => applier.restart(),
@@ -77,27 +101,44 @@ fn run(steps: &[Step], memtables_bytes: u64) -> (Applier, States) {
 
 /// Reads all pages.
 fn pages(applier: &Applier, query: HistoryQuery, to: u64) -> Result<Vec<HistoryFound>, HistoryError> {
+    pages_within(applier, query, to, (SMALL, 2))
+}
+
+fn pages_within(
+    applier: &Applier,
+    query: HistoryQuery,
+    to: u64,
+    (limits, max_items): (PageLimits, u32),
+) -> Result<Vec<HistoryFound>, HistoryError> {
     let mut wanted = HistoryWanted {
         query,
         to: Revision(to),
         oldest_kept: Revision(1),
-        max_items: 2,
+        max_items,
     };
     let mut pages = Vec::new();
     loop {
-        let page = wanted.read(&applier.hold(), applier.history())?;
-        assert!(page.items.len() <= 2, "{page:?}");
+        let page = wanted.read_within(&applier.hold(), applier.history(), limits)?;
+        assert!(page.items.len() <= max_items as usize, "{page:?}");
         pages.push(page.clone());
-        let Some((key, to)) = page.next else {
+        if !continue_after(&mut wanted, &page) {
             return Ok(pages);
-        };
-        wanted.to = to;
-        match &mut wanted.query {
-            HistoryQuery::Diff(range, _) => range.from = key,
-            HistoryQuery::Changes { first, .. } => *first = key,
-            HistoryQuery::Key(_) | HistoryQuery::Archive(_) => {}
         }
     }
+}
+
+/// Turns a request into that for the next page. Returns false if there is none.
+pub(super) fn continue_after(wanted: &mut HistoryWanted, page: &HistoryFound) -> bool {
+    let Some((key, to)) = page.next.clone() else {
+        return false;
+    };
+    wanted.to = to;
+    match &mut wanted.query {
+        HistoryQuery::Diff(range, _) => range.from = key,
+        HistoryQuery::Changes { first, .. } => *first = key,
+        HistoryQuery::Key(_) | HistoryQuery::Archive(_) => {}
+    }
+    true
 }
 
 fn diff(range: KeyRange, from: u64) -> HistoryQuery {
@@ -114,7 +155,8 @@ proptest! {
         steps in steps(),
         memtables_bytes in 0..3000u64,
         revisions in any::<[u64; 3]>(),
-        first_key in 0..3u8,
+        first_key in 0..7u8,
+        limits in (limits(), prop_oneof![1..4u32, Just(100)]),
     ) {
         let (applier, states) = run(&steps, memtables_bytes);
         let mut revisions = revisions.map(|any| 1 + any % applier.store.revision().0);
@@ -125,7 +167,7 @@ proptest! {
         let changes = |key| (oldest + 1..=to).rev().filter(move |at| state(key, *at) != state(key, at - 1));
         let read = |query| {
             let mut items = Vec::new();
-            for page in pages(&applier, query, to).expect("the revisions are kept") {
+            for page in pages_within(&applier, query, to, limits).expect("the revisions are kept") {
                 for item in page.items {
                     let at = item.after.mod_revision();
                     let time = page.origins.get(&at).map(|origin| origin.log_time_us);
@@ -170,12 +212,41 @@ fn a_diff_does_not_visit_unchanged_keys() {
         applier.freeze();
         applier.flush_memtable();
     }
-    // A page compares at most three keys in tests. The first interval is read from the events.
+    // A page compares at most three keys here. The first interval is read from the events.
     for (from, to, expected) in [(151, 153, ["300/150", "300/151"]), (301, 601, ["2/000", "2/001"])] {
         let pages = pages(&applier, diff(KeyRange::all(), from), to).expect("all is kept");
         assert_eq!(pages.len(), 1);
         let keys: BTreeSet<_> = pages[0].items.iter().map(|item| item.key.clone()).collect();
         assert_eq!(keys, expected.map(Bytes::from).into());
+    }
+}
+
+#[test]
+fn a_key_outside_the_range_with_the_same_hash_is_left_out() {
+    let (quiet, busy) = ("quiet/curpmnq", "busy/imphqhu");
+    assert_eq!(crc32c::crc32c(quiet.as_bytes()), crc32c::crc32c(busy.as_bytes()));
+    let mut applier = Applier::new();
+    for key in [quiet, busy, quiet].into_iter().chain([busy; 20]) {
+        applier.put(1, key, None);
+    }
+    for _ in 0..2 {
+        for limits in [SMALL, PageLimits::USUAL] {
+            let (range, first) = (KeyRange::prefix(b"quiet/"), Bytes::new());
+            let pages = pages_within(&applier, HistoryQuery::Changes { range, first }, 24, (limits, 9));
+            let items = pages
+                .expect("all is kept")
+                .into_iter()
+                .flat_map(|page| page.items);
+            let revisions = items.map(|item| {
+                (
+                    item.before.map(|old| old.mod_revision.0),
+                    item.after.mod_revision().0,
+                )
+            });
+            assert_eq!(revisions.collect::<Vec<_>>(), [(Some(2), 4), (None, 2)]);
+        }
+        applier.freeze();
+        applier.flush_memtable();
     }
 }
 
@@ -207,7 +278,7 @@ fn the_changes_of_a_range_pass_the_gaps_of_restores_in_one_page() {
         };
         pages.iter().map(of_page).collect()
     };
-    assert_eq!(revisions(2001), [[2001], [2]]);
+    assert_eq!(revisions(2001), [[2001, 2]]);
     for within_a_gap in [2000, 1500, 1000, 3] {
         assert_eq!(revisions(within_a_gap), [[2]], "from {within_a_gap}");
     }

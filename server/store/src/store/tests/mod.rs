@@ -7,6 +7,7 @@ pub(super) mod damage;
 mod deadlines;
 mod empty;
 mod given_up;
+mod history_costs;
 mod history_pages;
 mod interrupted;
 mod large_values;

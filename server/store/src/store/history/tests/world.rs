@@ -432,6 +432,8 @@ impl World {
                 for event in events {
                     let event = event?;
                     assert!(event.log_time_us >= event.revision.0 * 10);
+                    let indexed = past.view().newest_event(&event.key, event.revision)?;
+                    assert_eq!(indexed.map(|slot| slot.mod_revision()), Some(event.revision));
                     let record = kept(past.resolve(&event.key, event.slot))?;
                     found.push((event.revision, event.key, record));
                 }

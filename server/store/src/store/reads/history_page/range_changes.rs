@@ -1,122 +1,152 @@
 //! All changes of a range of keys: the newest revision first, and its keys in ascending order.
 //!
-//! Events can only be read forwards, so a page reads a window of revisions that ends at its newest one. A
-//! revision that is too large for a window is read in key order, like a diff.
+//! A page goes backwards through history, one window of revisions after the other. It can find the changes of a window
+//! in two ways. A scan of the events is cheap if most of them are in the range. Looking up each key of the range in the
+//! index is cheap if the range has few keys. So a page scans until it has wasted as much effort on other keys as the
+//! lookups would take, and then uses those. That costs at most about twice as much as the better way.
+//!
+//! A revision that is too large for a window is read in key order, like a diff.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftkv_protocol::Revision;
-use raftkv_raft::simulation::{buggify, planted};
+use raftkv_raft::simulation::{mark, planted};
 
-use super::{Gathering, most_compared, written_keys};
+use super::Gathering;
+use super::written_keys::{FirstChange, Lists};
 use crate::disk::DiskFile;
 use crate::store::base::BaseView;
-use crate::store::history::{HistoryError, KeyRange};
-use crate::store::reads::state::State;
-use crate::store::records::reading::owned;
-
-/// Length of the first window that a page tries, in revisions. Shorter in tests, which have few events.
-const WINDOW_REVISIONS: u64 = if cfg!(test) { 5 } else { 4096 };
-
-/// Maximum number of windows that a page tries, each shorter than the one before.
-const WINDOW_ATTEMPTS: usize = 4;
-
-/// Maximum number of events in a window, also of other keys.
-const WINDOW_EVENTS: usize = if cfg!(test) { 3 } else { 1 << 14 };
-
-/// Maximum size of these events, in bytes.
-const WINDOW_BYTES: usize = 4 << 20;
-
-/// Revisions and keys of changes, in the order of a page.
-type Written = BTreeSet<(Reverse<Revision>, Bytes)>;
+use crate::store::error::StoreError;
+use crate::store::history::{HistoryError, KeyRange, Window};
 
 /// First key and newest revision of the next page.
 type Next = Option<(Bytes, Revision)>;
 
+/// The next page begins with the first key of this revision.
+fn beginning_at(revision: Revision) -> Next {
+    Some((Bytes::new(), revision))
+}
+
+/// The effort of a page so far, in small entries.
+#[derive(Default)]
+struct Spent {
+    all: usize,
+    /// The part that scans have spent on keys outside the range.
+    wasted: usize,
+    /// The last revision before a memtable, and the effort of looking up its keys.
+    estimate: Option<(Revision, usize)>,
+}
+
 impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
     /// Adds the changes of a range. In the newest revision they begin at the key `first`.
-    pub(super) fn range_changes(
-        &mut self,
-        state: &State<V>,
-        range: &KeyRange,
-        first: &Bytes,
-    ) -> Result<Next, HistoryError> {
-        // The gap of a restore or recovery has too many revisions to pass them window by window.
-        let (oldest, to) = self.interval;
-        let to = self.past.view().before_gap(to).max(oldest);
-        planted!("changes_of_a_range_searched_in_a_gap" => let to = self.interval.1);
-        self.interval.1 = to;
-        let rest = |after: Revision| (after > oldest).then(|| (Bytes::new(), after));
-        if to == oldest {
-            return Ok(None);
-        }
-        let mut length = match first.is_empty() {
-            true => WINDOW_REVISIONS.min(to.0 - oldest.0),
-            false => 0,
-        };
-        for _ in 0..WINDOW_ATTEMPTS {
-            if length == 0 {
-                break;
+    pub(super) fn range_changes(&mut self, range: &KeyRange, first: &Bytes) -> Result<Next, HistoryError> {
+        let (oldest, mut to) = self.interval;
+        let (mut first, mut spent) = (first.clone(), Spent::default());
+        while to > oldest {
+            if spent.all >= self.limits.page_effort {
+                return Ok(beginning_at(to));
             }
-            let after = Revision(to.0 - length);
-            let written = match self.window(range, after)? {
-                Ok(written) => written,
-                Err(full_at) => {
-                    // The next window assumes a similar density, and leaves out the revision that filled this one.
-                    let fitting = full_at.0 - after.0 - 1;
-                    length = (fitting * 3 / 4).max(length.div_ceil(16)).min(to.0 - full_at.0);
-                    continue;
+            // One change more than fits shows where the next page begins.
+            let mut window = Window::ending_at(to, range, self.max_items - self.items.len() + 1);
+            if first.is_empty() {
+                self.fill(&mut window, range, &mut spent)?;
+            }
+            let before = Revision(to.0 - 1);
+            planted!("changes_of_a_range_searched_in_a_gap" if window.effort == 0 && window.after < to => return Ok(beginning_at(before)));
+            if window.after == to {
+                let rest = KeyRange {
+                    from: std::mem::take(&mut first).max(range.from.clone()),
+                    to: range.to.clone(),
+                };
+                if let Some(key) = self.add_revision(&rest, to, &mut spent)? {
+                    return Ok(Some((key, to)));
                 }
-            };
-            for (Reverse(revision), key) in written {
-                if !self.add_change_at(&key, revision)? {
-                    return Ok(Some((key, revision)));
+                window.after = before;
+            }
+            for (Reverse(revision), key) in window.changes {
+                if !self.add_change_at(&key, revision, &[])? {
+                    let is_begun = self.items.last().map(|last| last.after.mod_revision()) == Some(revision);
+                    return Ok(if is_begun {
+                        Some((key, revision))
+                    } else {
+                        beginning_at(revision)
+                    });
                 }
             }
-            return Ok(rest(after));
+            to = window.after;
         }
-        let range = KeyRange {
-            from: first.max(&range.from).clone(),
-            to: range.to.clone(),
-        };
-        let (past, before) = (self.past, Revision(to.0 - 1));
-        let mut keys = written_keys(state, past.view(), &range, (before, to))?;
-        for _ in 0..most_compared() {
-            let Some(key) = keys.next()? else { break };
-            if !self.add_change_at(&key, to)? {
-                return Ok(Some((key, to)));
-            }
-        }
-        Ok(keys.next()?.map(|key| (key, to)).or_else(|| rest(before)))
+        Ok(None)
     }
 
-    /// The changes of a range after a revision. The inner error is the revision at which the window is full.
-    fn window(&self, range: &KeyRange, after: Revision) -> Result<Result<Written, Revision>, HistoryError> {
-        let view = self.past.view();
-        let events = view.events(Revision(after.0 + 1), self.interval.1, KeyRange::all())?;
-        let (mut written, mut bytes) = (Written::new(), 0);
-        for (count, event) in (1..).zip(events) {
-            let event = event?;
-            bytes += event.key.len() + event.slot.encoded_len();
-            if count > WINDOW_EVENTS || bytes > WINDOW_BYTES || buggify("window of changes is full") {
-                return Ok(Err(event.revision));
+    /// Fills an empty window in the cheaper way. It stays empty if its last revision is too large.
+    fn fill(&self, window: &mut Window<'_>, range: &KeyRange, spent: &mut Spent) -> Result<(), HistoryError> {
+        let (view, to) = (self.past.view(), window.after);
+        let after = view.before_memtable_of(to)?.max(self.interval.0);
+        match self.few_keys(range, (after, to), spent)? {
+            Some(keys) => {
+                mark("history: changes of a range found through the index");
+                view.look_up_window(window, &keys, (after, self.limits.keys))?;
             }
-            if range.contains(&event.key) {
-                written.insert((Reverse(event.revision), Bytes::copy_from_slice(&event.key)));
+            None => view.scan_window(window, after, self.limits.keys)?,
+        }
+        spent.all += window.effort;
+        spent.wasted += window.wasted;
+        Ok(())
+    }
+
+    /// The keys of a range that one memtable has changed, if scans have wasted as much effort as it takes to look them up.
+    fn few_keys(
+        &self,
+        range: &KeyRange,
+        interval @ (after, _): (Revision, Revision),
+        spent: &mut Spent,
+    ) -> Result<Option<Vec<Bytes>>, StoreError> {
+        let is_too_costly = |(of, effort)| of == after && effort > spent.wasted;
+        if spent.wasted == 0 || spent.estimate.is_some_and(is_too_costly) {
+            return Ok(None);
+        }
+        let lists = Lists::of(self.state, self.past.view(), range, interval)?;
+        spent.estimate = Some((after, lists.effort));
+        if lists.effort > spent.wasted {
+            return Ok(None);
+        }
+        spent.all += lists.effort;
+        let (mut merged, mut keys) = (lists.merged()?, Vec::new());
+        while let Some((key, _)) = merged.next()? {
+            keys.push(key);
+        }
+        Ok(Some(keys))
+    }
+
+    /// Adds the changes of one revision in key order. Returns the first key of the next page, if they do not all fit.
+    fn add_revision(
+        &mut self,
+        range: &KeyRange,
+        revision: Revision,
+        spent: &mut Spent,
+    ) -> Result<Option<Bytes>, HistoryError> {
+        let mut keys = self.written_keys(range, (Revision(revision.0 - 1), revision))?;
+        for _ in 0..self.limits.keys {
+            let Some((key, firsts)) = keys.next()? else { break };
+            spent.all += 1;
+            if !self.add_change_at(&key, revision, &firsts)? {
+                return Ok(Some(key));
             }
         }
-        Ok(Ok(written))
+        Ok(keys.next()?.map(|(key, _)| key))
     }
 
     /// Adds the change of a key at this revision, if there is one. Returns false if it does not fit.
-    fn add_change_at(&mut self, key: &Bytes, revision: Revision) -> Result<bool, HistoryError> {
-        let change = self.last_change(key, revision)?;
-        let Some(change) = change.filter(|change| change.mod_revision() == revision) else {
-            return Ok(true);
-        };
-        let before = self.past.stored_at(key, Revision(revision.0 - 1))?;
-        Ok(self.add(key, before.as_ref().map(owned), change))
+    fn add_change_at(
+        &mut self,
+        key: &Bytes,
+        revision: Revision,
+        firsts: &[FirstChange],
+    ) -> Result<bool, StoreError> {
+        match self.compare(key, (Revision(revision.0 - 1), revision), firsts)? {
+            Some((item, author)) => self.add(item, &author),
+            None => Ok(true),
+        }
     }
 }
