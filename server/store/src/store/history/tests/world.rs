@@ -395,7 +395,24 @@ impl World {
             let refused = past.record_at(b"key0", Revision(oldest.0 - 1));
             assert!(matches!(refused, Err(HistoryError::Compacted { oldest_kept }) if oldest_kept == oldest));
         }
+        self.check_trimmed(&past)?;
         self.check_events(&past)
+    }
+
+    /// Checks the trimmed revisions that are still in the files. Watches resolve lineages through them.
+    fn check_trimmed(&self, past: &Past<SimulatedFile, PlainLayers>) -> Result<(), StoreError> {
+        let view = past.view();
+        for at in (view.first_event().0.max(2) - 1..=view.oldest_kept().0).map(Revision) {
+            for key in (0..self.keys).map(|number| self.key(number)) {
+                let Some(slot) = view.explained(&key, at)? else {
+                    continue;
+                };
+                let found = slot.as_ref().and_then(Slot::live).map(|live| live.mod_revision);
+                let expected = self.model.at(at).get(&key).map(|record| record.mod_revision);
+                assert_eq!(found, expected, "{key:?} at {at}");
+            }
+        }
+        Ok(())
     }
 
     fn check_range(
