@@ -281,6 +281,12 @@ impl Formed {
     pub(super) fn not_forwarded(&mut self, now: Time, request: Forwarded, out: &mut Outbox) {
         match request {
             Forwarded::Write(write) => {
+                // Any leader would refuse this write during a hold, and each attempt would add an entry to the log.
+                let held = self.core.store.refusal_by_hold(&write.command);
+                planted!("held_write_forwarded_again" => let held = None::<Failure>);
+                if let Some(failure) = held {
+                    return out.answer(write.ticket, self.core.refusal(failure.code, &failure.message));
+                }
                 self.writes.delay_retry(now);
                 self.writes.park(write);
             }

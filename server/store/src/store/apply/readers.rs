@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangeCursor, Digests, Moment, Source};
 use raftkv_protocol::internal::{Holdings, HoldingsQuestion, LeasePage};
-use raftkv_protocol::{Command, Hold, LeaseId, LeaseState, Revision, decode_command};
+use raftkv_protocol::{
+    CheckedCommand, Command, Failure, Hold, LeaseId, LeaseState, Revision, decode_command,
+};
 use raftkv_raft::Entry;
 
 use super::machine::Store;
@@ -229,5 +231,15 @@ impl Store {
     #[doc(hidden)]
     pub fn hold_explanation(&self) -> Option<&'static str> {
         self.tables.hold.hold_explanation()
+    }
+
+    /// Returns the failure that a write would get if it were applied now, during a hold.
+    #[must_use]
+    pub fn refusal_by_hold(&self, write: &CheckedCommand) -> Option<Failure> {
+        self.tables.hold.hold()?;
+        self.tables
+            .hold
+            .check_hold(&decode_command(write.encoded()).ok()?)
+            .err()
     }
 }
