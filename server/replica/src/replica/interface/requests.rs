@@ -32,8 +32,10 @@ impl Replica {
         planted!("damaged_node_serves" if outage == Some(Outage::Damaged) => let outage = None);
         // The request can be one for the status, which only a stop prevents.
         let outage = outage.filter(|outage| !must_wait || *outage == Outage::Stopping);
-        let is_joining =
-            gate == Some(Gate::Closed(Outage::Unformed)) && self.about_itself(now, &asked.request).is_none();
+        // This also holds while the gate is opening. A call that was accepted then would go on waiting after it has closed.
+        let lacks_admission = gate.is_some() && !self.knows_cluster();
+        planted!("opening_node_accepts_calls" if gate == Some(Gate::Opening) => let lacks_admission = false);
+        let is_joining = lacks_admission && self.about_itself(now, &asked.request).is_none();
         let refusal = match outage.or(is_joining.then_some(Outage::Unformed)) {
             Some(outage) => Some((outage.code(), self.explain(now, outage))),
             None => self.excess(now, &asked.ticket),
