@@ -377,6 +377,7 @@ impl Formed {
                 Work::LogWrite => core.raft.writes_since().map(|since| since.0),
                 Work::Apply => (Some(core.applied()) < known_commit).then(|| core.applied().get()),
                 Work::Flush => self.flushes.in_progress().map(|memtable| memtable.0),
+                Work::Lookup => self.lookups.oldest_for_reads().map(|lookup| lookup.0),
                 Work::Scan => {
                     let pages = self
                         .writes

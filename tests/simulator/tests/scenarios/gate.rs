@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use raftkv_core::internal::{Gate, Handshake, Input, Outage, Output};
-use raftkv_protocol::{Consistency, ErrorCode, KeySpan, Request, WatchRequest};
+use raftkv_protocol::{Command, Consistency, ErrorCode, Hold, KeySpan, Replay, Request, WatchRequest};
 
 use super::steps::{
     Cluster, Moves, add_held, assert_refuses_at_once, code, config, ends_of_watches, found, get, has, joiner,
-    name, put, ready, three_and, write, write_many,
+    name, put, ready, three_and, write, write_many, write_request,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -302,6 +302,22 @@ fn r160_a_former_leader_whose_disk_hangs_serves_reads() {
 }
 
 #[test]
+fn r160_a_follower_that_cannot_store_its_term_notices_that_it_is_cut_off() {
+    let mut cluster = Cluster::ready(12);
+    let stalled = cluster.leader().unwrap();
+    cluster.stall_disk(stalled);
+    write(&mut cluster, stalled, "first");
+    cluster.run_until("it has handed over", |cluster| {
+        cluster.leader().is_some_and(|leader| leader != stalled)
+    });
+    cluster.run_for(SECOND);
+    cluster.isolate(stalled);
+    cluster.run_for(10 * SECOND);
+    assert_eq!(gate(&cluster, stalled), Gate::Stalled);
+    assert_refuses_at_once(&mut cluster, stalled, ErrorCode::NotServing);
+}
+
+#[test]
 fn r160_no_gate_closes_while_all_disks_hang() {
     let mut cluster = Cluster::ready(3);
     (0..3).for_each(|machine| cluster.stall_disk(machine));
@@ -337,16 +353,36 @@ fn r160_a_new_node_is_about_to_serve_only_for_a_moment_and_a_lost_one_not_at_all
 
 #[test]
 fn r160_a_new_member_refuses_calls_until_it_has_applied_its_admission() {
-    let mut cluster = three_and(vec![joiner(4, 1)], 5);
-    cluster.start(3);
-    cluster.run_for(2 * SECOND);
-    cluster.ask(0, add_held(name(4)));
-    cluster.run_until("it is admitted", |cluster| cluster.is_formed(3));
-    cluster.isolate(3);
-    assert_eq!(gate(&cluster, 3), Gate::Closed(Outage::Unformed));
-    assert_refuses_at_once(&mut cluster, 3, ErrorCode::NoLeader);
-    cluster.rejoin(3);
-    wait_for(&mut cluster, 3, Gate::Open);
+    for (uptime, expected) in [
+        (Duration::ZERO, Gate::Opening),
+        (2 * SECOND, Gate::Closed(Outage::Unformed)),
+    ] {
+        let mut cluster = three_and(vec![joiner(4, 1)], 5);
+        cluster.start(3);
+        cluster.run_for(uptime + SECOND / 10);
+        cluster.ask(0, add_held(name(4)));
+        cluster.run_until("it is admitted", |cluster| cluster.is_formed(3));
+        cluster.isolate(3);
+        assert_eq!(gate(&cluster, 3), expected);
+        assert_refuses_at_once(&mut cluster, 3, ErrorCode::NoLeader);
+        cluster.rejoin(3);
+        wait_for(&mut cluster, 3, Gate::Open);
+    }
+}
+
+#[test]
+fn i65_a_follower_passes_on_the_refusal_of_a_write_during_a_hold() {
+    let mut cluster = Cluster::ready(14);
+    let follower = cluster.follower();
+    let hold = write_request(&Command::Replay(Replay::Hold(Hold::Replay)));
+    assert_eq!(code(&cluster.call(follower, hold)), None);
+    let token = cluster.ask(follower, put("k", "v"));
+    let failure = cluster.wait(token).outcome.unwrap_err();
+    assert_eq!(
+        (failure.code, cluster.forwards[&token]),
+        (ErrorCode::NotServing, 1)
+    );
+    assert!(failure.message.contains("kvctl migrate --finish"), "{failure}");
 }
 
 #[test]

@@ -18,6 +18,7 @@ mod forced;
 mod former_places;
 mod founding;
 mod gate;
+mod hanging_reads;
 mod histories;
 mod homes;
 mod joining;

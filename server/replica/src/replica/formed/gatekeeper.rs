@@ -1,9 +1,11 @@
-//! Closes the gate of a node that has no outage, but cannot follow its cluster: it has no leader, or its disk hangs
-//! or is full.
+//! Closes the gate of a node that has no outage, but cannot serve: it has no leader, or its disk hangs or is full.
 //!
-//! Such a node still has a sound state, so it answers stale reads. Everything else would wait in vain, and its watches
-//! would be silent. So it ends them, and refuses each call that needs the leader. If it merely lacks a leader, no other
-//! node may be better, so it keeps the requests and watches of patient clients (R160).
+//! Such a node still has a sound state, so it answers the stale reads that need no hanging thread. Everything else would
+//! wait in vain, and its watches could be silent. So it ends them, and refuses each call that needs the leader. If it merely
+//! lacks a leader, no other node may be better, so it keeps the requests and watches of patient clients (R160).
+
+#[cfg(any(test, feature = "simulation"))]
+mod planted;
 
 use std::time::Duration;
 
@@ -15,6 +17,7 @@ use super::Formed;
 use crate::replica::reading::reads::Wanted;
 use crate::replica::shared::mode::Gate;
 use crate::replica::shared::outbox::Outbox;
+use crate::replica::shared::waits::Work;
 use crate::replica::{Hop, Output};
 
 /// Time that a follower with stuck work leaves its leader to report the same. If the disks of A, B and C stall together,
@@ -28,7 +31,7 @@ pub(super) const LONGEST_START_ALONE: Duration = Duration::from_secs(60);
 const LEADERLESS: &str =
     "this node has had no leader for a while, and may miss changes; watch through another node";
 
-const STALLED: &str = "this node cannot follow its leader, because its disk hangs; use another node";
+const STALLED: &str = "this node cannot serve, because its disk hangs; use another node";
 
 /// Whether the node follows its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -101,12 +104,15 @@ impl Formed {
         let Some(failure) = self.closed_because() else {
             return;
         };
+        planted!("leaderless_node_keeps_its_watches" if gate == Gate::Leaderless => let before = gate);
         if gate != before {
             if gate == Gate::Leaderless {
                 mark("watches ended, no leader is known");
             }
             out.push(Output::EndWatches(failure.clone()));
         }
+        self.refuse_hanging_reads(now, &failure, out);
+        planted!("closed_gate_lets_calls_wait" => return);
         let is_leaderless = gate == Gate::Leaderless;
         let writes = match is_leaderless {
             true => self
@@ -137,6 +143,17 @@ impl Formed {
         }
     }
 
+    /// Refuses the reads that wait for a hanging thread. Further ones are refused before they reach its queue.
+    fn refuse_hanging_reads(&mut self, now: Time, failure: &Failure, out: &mut Outbox) {
+        let hangs =
+            |work| self.gate == Gate::Stalled && self.core.waits.is_stuck_for(work, now, Duration::ZERO);
+        let gets = hangs(Work::Lookup).then(|| self.lookups.take_all());
+        let pages = hangs(Work::Scan).then(|| self.ranges.take_all());
+        for ticket in gets.into_iter().chain(pages).flatten() {
+            out.answer(ticket, self.core.refusal(failure.code, &failure.message));
+        }
+    }
+
     /// Begins the patient watches from the present without a confirmation. As in etcd, the present is what this node has applied.
     fn begin_patient_watches(&mut self, now: Time, out: &mut Outbox) {
         if !self.starting.knows_users(&self.core, now) || self.core.store.is_within_entry() {
@@ -152,7 +169,11 @@ impl Formed {
 
     fn following_at(&self, now: Time) -> Following {
         let core = &self.core;
-        if core.has_leader(now) {
+        let (has_leader, leader_wait) = (core.has_leader(now), core.config.leader_wait);
+        planted!("gate_closes_after_an_election" if planted::is_electing(self) => let has_leader = false);
+        planted!("gate_reopens_late" if planted::overlooks_leader(self, now) => let has_leader = false);
+        planted!("gate_closes_late" => let leader_wait = 4 * leader_wait);
+        if has_leader {
             return match self.is_left_behind(now) {
                 true => Following::Stalled,
                 false => Following::Yes,
@@ -161,7 +182,7 @@ impl Formed {
         match self.following {
             // The end of an outage can need an election, which then gets its full time.
             _ if core.mode().outage.is_some() => Following::Yes,
-            Following::Yes | Following::Stalled => Following::Electing(now.after(core.config.leader_wait)),
+            Following::Yes | Following::Stalled => Following::Electing(now.after(leader_wait)),
             Following::Electing(until) if now >= until => Following::Leaderless,
             same @ (Following::Electing(_) | Following::Leaderless) => same,
         }
@@ -172,15 +193,20 @@ impl Formed {
     fn is_stuck_apart(&self, now: Time) -> bool {
         planted!("stalled_candidate_keeps_its_clients" => return false);
         let core = &self.core;
-        core.waits.is_log_stuck_for(now, LEADER_REPORTS_WITHIN) && self.peers.can_others_go_on(core, now)
+        core.waits
+            .is_stuck_for(Work::LogWrite, now, LEADER_REPORTS_WITHIN)
+            && self.peers.can_others_go_on(core, now)
     }
 
-    /// Returns whether this follower cannot apply entries, while its leader works. A leader
+    /// Returns whether this follower cannot apply entries or read its state, while its leader works. A leader
     /// instead gives way if another voter can do better.
     fn is_left_behind(&self, now: Time) -> bool {
         planted!("stalled_follower_keeps_its_clients" => return false);
         let core = &self.core;
-        core.waits.holds_up_entries(now, LEADER_REPORTS_WITHIN)
+        let is_stuck = |work| core.waits.is_stuck_for(work, now, LEADER_REPORTS_WITHIN);
+        let holds_up_reads =
+            (is_stuck(Work::Lookup) || is_stuck(Work::Scan)) && !mutant("hanging_reads_keep_their_clients");
+        (holds_up_reads || core.waits.holds_up_entries(now, LEADER_REPORTS_WITHIN))
             && core.raft.role() != RoleName::Leader
             && !self.peers.is_leader_stuck(core, now)
     }

@@ -2,7 +2,7 @@
 //!
 //! A ready node serves, knows a leader, and has applied what that leader had committed at the first contact. A
 //! committed configuration counts its vote, unless it is meant to be a learner (R103). It neither lags for long nor waits
-//! for disk space. A ready node can still report problems.
+//! for disk space, and its gate is open. A ready node can still report problems.
 
 use raftkv_protocol::{NodeName, RoleName, Status};
 use raftkv_raft::simulation::planted;
@@ -11,6 +11,7 @@ use raftkv_raft::{self as raft, Time};
 use super::Formed;
 use crate::replica::peers::standing::ALIVE;
 use crate::replica::shared::core::Core;
+use crate::replica::shared::mode::Gate;
 
 impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
@@ -19,7 +20,7 @@ impl Formed {
         // The leader stays ready, so that reads and renewals get through while all disks stall.
         let lags =
             backlog.prevents_readiness(role) || (role != RoleName::Leader && core.waits.is_log_stuck(now));
-        let ready = shortage.is_none() && obstacle.is_none() && !lags;
+        let ready = shortage.is_none() && obstacle.is_none() && !lags && self.gate != Gate::Stalled;
         // That explanation offers deletes, which a full node refuses too.
         let lack = self.peers.lack_of_room(core, now).filter(|_| shortage.is_none());
         let main = obstacle

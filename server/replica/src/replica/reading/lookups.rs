@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{Answer, ErrorCode, Header, ReadBasis, Record, Response};
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{Entry, Index, LeaderLease, Time};
 
 use self::several::Allowance;
@@ -125,6 +125,12 @@ impl Lookups {
         self.gathering.push(read);
     }
 
+    /// The lookup for reads that has been in progress for the longest time.
+    pub(crate) fn oldest_for_reads(&self) -> Option<LookupNumber> {
+        planted!("hanging_lookup_goes_unnoticed" => return None);
+        self.for_reads.keys().next().copied()
+    }
+
     /// Removes all waiting reads.
     pub(crate) fn take_all(&mut self) -> Vec<Ticket> {
         let batches = self
@@ -228,6 +234,7 @@ impl Lookups {
             self.for_postponed.insert(self.next);
             self.look_up(core, vec![read], out);
         }
+        planted!("lone_read_waits_for_another" if self.gathering.len() == 1 && !self.come_first() => return);
         if !self.gathering.is_empty() {
             let batch = std::mem::take(&mut self.gathering);
             self.look_up(core, batch, out);

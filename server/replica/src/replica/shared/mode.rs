@@ -70,7 +70,8 @@ pub enum Gate {
     Opening,
     /// It refuses all requests. A new member counts as [`Outage::Unformed`] until it has applied its own admission.
     Closed(Outage),
-    /// It cannot apply entries, because its disk hangs, while its leader or the other voters work. It answers only stale reads.
+    /// It cannot apply entries or read its state, because its disk hangs, while its leader or the other voters work. It answers
+    /// only stale reads.
     Stalled,
     /// Its disk is full, so it cannot follow the log (R104). It answers only stale reads.
     Full,

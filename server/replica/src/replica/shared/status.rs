@@ -6,7 +6,7 @@ use raftkv_protocol::{
     MemberList, NodeId, NodeInfo, NodeName, Response,
 };
 use raftkv_raft::Time;
-use raftkv_raft::simulation::mark;
+use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::core::Core;
 
@@ -179,15 +179,18 @@ impl Core {
         self.raft.configuration().is_voter(self.raft.id())
     }
 
-    /// Returns whether a leader is known. A learner never campaigns, nor does a voter at the floor of its disk, so Raft keeps
-    /// their leader for any time.
+    /// Returns whether a leader is known. A learner never campaigns, nor does a voter at the floor of its disk, or one
+    /// that cannot store its term. So Raft keeps their leader for any time.
     pub(crate) fn has_leader(&self, now: Time) -> bool {
         let longest = self.config.raft.election_timeout * SILENT_TIMEOUTS;
         let is_silent = self
             .raft
             .leader_contact(now)
             .is_some_and(|silence| silence > longest);
-        self.raft.leader().is_some() && (!is_silent || (self.is_voter() && !self.space.is_at_floor()))
+        let is_log_stuck = self.waits.is_log_stuck(now) && !mutant("stuck_follower_keeps_a_silent_leader");
+        let can_campaign = self.is_voter() && !self.space.is_at_floor() && !is_log_stuck;
+        planted!("learner_keeps_a_silent_leader" if !self.is_voter() => let can_campaign = true);
+        self.raft.leader().is_some() && (!is_silent || can_campaign)
     }
 
     pub(crate) fn leader_name(&self) -> Option<NodeName> {

@@ -5,6 +5,7 @@
 //! | [`Work::LogWrite`] | `log` | Each commit needs one more follower, and no flush begins. |
 //! | [`Work::Apply`] | `lookup`, `log reader` | No write is answered. |
 //! | [`Work::Flush`] | `history`, `flush`; `compact` during an ingest | Writes stop when the memtable is full. |
+//! | [`Work::Lookup`] | `lookup` | Reads of keys that are not in memory fail. |
 //! | [`Work::Scan`] | `range` | Listings, locks and writes that depend on long ranges fail. |
 //! | [`Work::LogRead`] | `log reader` | A lagging follower does not catch up. |
 //! | [`Work::SnapshotRead`] | `snapshot out` | A follower that needs a snapshot does not catch up. |
@@ -39,6 +40,7 @@ pub(crate) enum Work {
     LogWrite,
     Apply,
     Flush,
+    Lookup,
     Scan,
     LogRead,
     SnapshotRead,
@@ -46,10 +48,11 @@ pub(crate) enum Work {
 }
 
 impl Work {
-    pub(crate) const ALL: [Work; 7] = [
+    pub(crate) const ALL: [Work; 8] = [
         Work::LogWrite,
         Work::Apply,
         Work::Flush,
+        Work::Lookup,
         Work::Scan,
         Work::LogRead,
         Work::SnapshotRead,
@@ -62,6 +65,7 @@ impl Work {
             Work::LogWrite => "a write to its log",
             Work::Apply => "the next committed entry",
             Work::Flush => "the flush of its memtable",
+            Work::Lookup => "the read of a key",
             Work::Scan => "the scan of a range",
             Work::LogRead => "a read of its log",
             Work::SnapshotRead => "the read of a snapshot",
@@ -141,12 +145,12 @@ impl Waits {
 
     /// Returns whether a write to the log is stuck.
     pub(crate) fn is_log_stuck(&self, now: Time) -> bool {
-        self.is_log_stuck_for(now, Duration::ZERO)
+        self.is_stuck_for(Work::LogWrite, now, Duration::ZERO)
     }
 
-    /// Returns whether a write to the log has been stuck for `margin`.
-    pub(crate) fn is_log_stuck_for(&self, now: Time, margin: Duration) -> bool {
-        self.steps[Work::LogWrite as usize].is_some_and(|(_, since)| now.since(since) >= self.limit + margin)
+    /// Returns whether some work has been stuck for `margin`.
+    pub(crate) fn is_stuck_for(&self, work: Work, now: Time, margin: Duration) -> bool {
+        self.steps[work as usize].is_some_and(|(_, since)| now.since(since) >= self.limit + margin)
     }
 
     /// Returns whether the node has applied no entry for `margin`, and has been unable to store or to apply entries for
