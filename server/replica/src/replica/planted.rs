@@ -357,6 +357,62 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a follower whose disk hangs accepts calls and watches (R160)",
     ),
     (
+        "hanging_lookup_goes_unnoticed",
+        "a node whose lookups hang stays ready, while reads from its disk time out (R160)",
+    ),
+    (
+        "hanging_reads_keep_their_clients",
+        "a follower whose reads of keys or ranges hang accepts calls and watches (R160)",
+    ),
+    (
+        "stuck_follower_keeps_a_silent_leader",
+        "a follower that cannot store its term never notices that it is cut off (R160)",
+    ),
+    (
+        "learner_keeps_a_silent_leader",
+        "a learner never notices that it is cut off (I66)",
+    ),
+    (
+        "gate_closes_late",
+        "a node without a leader keeps its clients for four times as long (I66)",
+    ),
+    (
+        "leaderless_node_keeps_its_watches",
+        "the watches of a node without a leader go silent (I66)",
+    ),
+    (
+        "closed_gate_lets_calls_wait",
+        "calls wait in vain at a node that knows that it cannot serve (I66)",
+    ),
+    (
+        "gate_closes_after_an_election",
+        "a node that has found a leader in time still ends its watches (I65)",
+    ),
+    (
+        "gate_reopens_late",
+        "a node refuses its clients for seconds after it has found a leader again (I66)",
+    ),
+    (
+        "held_write_forwarded_again",
+        "during a migration a follower proposes a write again and again, and hides the cause of its refusal (I65)",
+    ),
+    (
+        "opening_node_accepts_calls",
+        "a call that reaches a new member just after its start waits behind the closed gate (I66)",
+    ),
+    (
+        "ready_only_after_a_read",
+        "a node does not become ready until a client reads from it (I65)",
+    ),
+    (
+        "lone_read_waits_for_another",
+        "a read from disk begins only when a second one arrives (I65)",
+    ),
+    (
+        "no_campaign_at_first",
+        "a node does not campaign in its first three seconds (I65)",
+    ),
+    (
         "stalled_candidate_keeps_its_clients",
         "a node whose disk hangs during its campaign keeps its clients, and never serves them (R160)",
     ),

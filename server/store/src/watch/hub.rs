@@ -239,6 +239,7 @@ impl Hub {
         if let Some(watch) = self.watches.get_mut(id.0) {
             // No client can want more, and the sum never overflows.
             watch.credit = watch.credit.saturating_add(bytes.into()).min(i64::from(u32::MAX));
+            planted!("watch_not_woken_by_credit" => return);
             self.settle(id);
         }
     }

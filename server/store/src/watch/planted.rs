@@ -19,6 +19,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "a watch without credit skips the event that it could not receive",
     ),
     (
+        "watch_not_woken_by_credit",
+        "a watch that has used up its credit stays silent when it gets more (I67)",
+    ),
+    (
         "watch_resumed_past_a_change",
         "a watch from a trimmed revision resumes although its keys have changed",
     ),

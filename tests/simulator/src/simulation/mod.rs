@@ -46,6 +46,7 @@
 //! world/        machines, disks, clients, faults; in `scripted/`, the same world for scripts
 //! observer/     the checks of the invariants
 //! run.rs        one run and its outcome
+//! end.rs        the ways in which a run can end
 //! trace.rs      hash and text of a run's events
 //! search.rs     many seeds in parallel
 //! shrink.rs     smaller scenario with the same failure
@@ -83,6 +84,7 @@
 mod clock;
 mod damage;
 mod disasters;
+mod end;
 mod fault;
 mod floods;
 mod jobs;
@@ -109,6 +111,7 @@ mod trace;
 mod world;
 
 pub use disasters::{Disaster, Replacement, Source};
+pub use end::End;
 pub use fault::FaultKind;
 pub use floods::FloodPlan;
 pub use jobs::JobPlan;
@@ -126,4 +129,5 @@ pub use search::{Found, in_parallel, run_seed, search, search_until, thread_cpu_
 pub use shrink::shrink;
 pub use strikes::{Strike, Victim};
 pub use tenants::{Call, TenantPlan};
+pub use world::ServiceCoverage;
 pub use world::scripted::{Cluster, DirectoryCopy, Results, Rot, Script};

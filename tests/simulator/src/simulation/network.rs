@@ -91,6 +91,26 @@ impl Network {
         self.links[from * self.nodes + to].cuts > 0
     }
 
+    /// Returns whether a fault adds a delay to each message of the link.
+    pub(crate) fn is_slow(&self, from: usize, to: usize) -> bool {
+        self.links[from * self.nodes + to].slower_us > 0
+    }
+
+    /// Returns whether the link drops or delays every message sent now.
+    pub(crate) fn is_disturbed(&self, now: Micros, from: usize, to: usize) -> bool {
+        self.is_cut(from, to)
+            || self.is_slow(from, to)
+            || now < self.links[from * self.nodes + to].clogged_until
+    }
+
+    /// Returns the share of messages that the link loses, corrupts or holds back at random, in parts per million.
+    pub(crate) fn loss_ppm(&self, from: usize, to: usize) -> u32 {
+        match self.links[from * self.nodes + to].is_healed {
+            true => 0,
+            false => self.plan.lost_ppm + self.plan.corrupted_ppm + self.plan.reordered_ppm,
+        }
+    }
+
     /// Sends a message and adds the arrivals of its copies; a lost message adds none.
     pub(crate) fn send(&mut self, now: Micros, from: usize, to: usize, arrivals: &mut Vec<Arrival>) {
         let link = &mut self.links[from * self.nodes + to];

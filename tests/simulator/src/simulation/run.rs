@@ -8,10 +8,11 @@ use std::sync::Once;
 
 use raftkv_raft::simulation::{set_buggify, set_mutant, take_marks};
 
+use super::end::End;
 use super::observer::Violation;
 use super::random::{Stream, seed_of};
 use super::schedule::Scenario;
-use super::world::World;
+use super::world::{ServiceCoverage, World};
 use raftkv_linearizability::{StepLimit, check};
 
 /// Interval, in seeds, at which the whole history is also passed to the general checker. That checker does
@@ -62,8 +63,8 @@ pub struct Statistics {
     pub failed: u64,
     /// Number of operations whose outcome stayed unknown.
     pub unknown: u64,
-    /// Number of runs that ended without a majority, which a disaster or a quarantine has cost them.
-    pub quorums_lost: u64,
+    /// The part of the run in which nodes had to serve.
+    pub service: ServiceCoverage,
 }
 
 /// Result of a run.
@@ -73,6 +74,8 @@ pub struct Outcome {
     pub trace_hash: u64,
     /// First broken invariants, in order. Empty if the run succeeded.
     pub violations: Vec<Violation>,
+    /// The way in which the run has ended; `None`: with a violation.
+    pub end: Option<End>,
     /// Number of occurrences of each coverage mark.
     pub marks: BTreeMap<&'static str, u64>,
     /// Statistics of the run.
@@ -137,6 +140,7 @@ fn outcome(world: &World) -> Outcome {
     Outcome {
         trace_hash: world.trace.hash(),
         violations: world.observer.violations().to_vec(),
+        end: world.observer.violations().is_empty().then(|| world.end()),
         marks: world.strikes.marks.clone(),
         swept_disk_calls: world.crossed().disk_calls.clone(),
         statistics: Statistics {
@@ -150,7 +154,7 @@ fn outcome(world: &World) -> Outcome {
             answered: counts.answered,
             failed: counts.failed,
             unknown: counts.unknown,
-            quorums_lost: u64::from(world.is_quorum_lost()),
+            service: world.service_coverage(),
         },
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::end::End;
 use super::run::{Options, Outcome, Statistics, run};
 use super::schedule::Scenario;
 
@@ -23,6 +24,10 @@ pub struct Found {
     pub cpu_seconds: f64,
     /// Sums of the statistics of all runs.
     pub total: Statistics,
+    /// Number of runs that have ended in each way, without those that have failed.
+    pub ends: BTreeMap<End, u64>,
+    /// Number of runs in which some node was not allowed to refuse its clients for a time.
+    pub runs_with_service: u64,
     /// Number of runs that have reached each coverage mark.
     pub marks: BTreeMap<&'static str, u64>,
     /// Failing seeds with their outcomes, ascending.
@@ -118,7 +123,11 @@ impl Found {
         total.answered += one.answered;
         total.failed += one.failed;
         total.unknown += one.unknown;
-        total.quorums_lost += one.quorums_lost;
+        total.service.add(&one.service);
+        self.runs_with_service += u64::from(one.service.established_us > 0);
+        if let Some(end) = outcome.end {
+            *self.ends.entry(end).or_default() += 1;
+        }
         for mark in outcome.marks.keys() {
             *self.marks.entry(mark).or_default() += 1;
         }

@@ -100,6 +100,7 @@ impl Formed {
             }
         }
         let awaits_peers = !core.presences.unknown_peers.is_empty();
+        planted!("no_campaign_at_first" if now.since(core.started_at).as_secs() < 3 => let awaits_peers = true);
         set_may_lead(&mut core.raft, now, !is_at_floor && !awaits_peers);
     }
 }

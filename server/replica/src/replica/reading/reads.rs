@@ -189,6 +189,7 @@ impl Reads {
     /// Time at which the next batch can be requested, if a leader is known.
     fn next_question(&self, core: &Core) -> Time {
         let is_wanted = !self.gathering.is_empty() || self.readiness == Readiness::Wanted;
+        planted!("ready_only_after_a_read" => let is_wanted = !self.gathering.is_empty());
         let interval = match core.raft.leader() == Some(core.raft.id()) {
             true => (!core.raft.configuration().learners.is_empty()).then_some(LEADER_INTERVAL),
             false => (self.measures_lag || !core.is_voter()).then_some(LEARNER_INTERVAL),

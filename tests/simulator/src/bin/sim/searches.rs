@@ -45,7 +45,10 @@ pub(crate) fn replay(scenario: &Scenario, arguments: &Arguments) -> bool {
         println!("only violations of {only:?} are reported, because the plan has `only_invariant`");
     }
     let outcome = run(scenario, options(arguments));
-    println!("seed {}: {:?}", scenario.plan.seed, outcome.statistics);
+    println!(
+        "seed {}: {:?}, end: {:?}",
+        scenario.plan.seed, outcome.statistics, outcome.end
+    );
     let is_fine = has_held(&outcome);
     if !is_fine {
         save_shrunk(scenario, arguments);
@@ -142,13 +145,23 @@ fn summarize(found: &Found) {
         total.entries,
     );
     println!(
-        "operations: {} answered, {} refused without effect, {} with an unknown outcome; {} runs lost their majority; {} failing seeds",
-        total.answered,
-        total.failed,
-        total.unknown,
-        total.quorums_lost,
-        found.failures.len()
+        "operations: {} answered, {} refused without effect, {} with an unknown outcome",
+        total.answered, total.failed, total.unknown,
     );
+    let percent = |part: u64, whole: u64| 100 * part / whole.max(1);
+    let service = &total.service;
+    println!(
+        "service: members were connected to a healthy quorum for {} % of their time, and could refuse no client for {} %, \
+         in {} % of the runs; {} % of the calls had a time limit",
+        percent(service.connected_us, service.running_us),
+        percent(service.established_us, service.running_us),
+        percent(found.runs_with_service, found.runs),
+        percent(service.timed_calls, service.calls),
+    );
+    for (end, runs) in &found.ends {
+        println!("{runs:>7} runs {}", end.description());
+    }
+    println!("{:>7} failing seeds", found.failures.len());
 }
 
 pub(crate) fn sweep_all(arguments: &Arguments) -> bool {

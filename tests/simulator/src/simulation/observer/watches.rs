@@ -207,7 +207,7 @@ impl Observer {
     }
 
     /// Returns the events that a watch must receive for a range of revisions, by revision and key.
-    fn expected(&self, wish: &WatchRequest, from: u64, to: u64) -> Vec<WatchEvent> {
+    pub(crate) fn expected(&self, wish: &WatchRequest, from: u64, to: u64) -> Vec<WatchEvent> {
         let changes = self.model.changes_of(&wish.span, from, to);
         let mut events: Vec<WatchEvent> = changes
             .filter(|(_, _, record)| match wish.filter {

@@ -61,6 +61,7 @@ impl World {
         self.check_queues(id, &outputs);
         self.check_patience(id, &outputs);
         self.keep_connections(id, &outputs);
+        self.note_service(id, &outputs);
         for output in outputs.drain(..) {
             if self.is_killed_here(id) {
                 break;
@@ -268,6 +269,7 @@ impl World {
         });
         let mut arrivals = std::mem::take(&mut self.arrivals);
         self.network.send(self.now, from, to, &mut arrivals);
+        self.service.health.note_message(self.now, (from, to), &arrivals);
         if arrivals.is_empty() {
             self.trace.note(self.now, Some(from), Traced::Lose, words, || {
                 format!("to node{}", to + 1)

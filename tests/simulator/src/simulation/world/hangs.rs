@@ -5,11 +5,13 @@
 
 use raftkv_core::disk::simulated::steps::Step;
 use raftkv_raft::simulation::mark;
+use raftkv_raft::{FetchPurpose, NodeId, Raft};
 
+use super::poor_leaders::needs_snapshot;
 use super::store::StoreStep;
 use super::workers::Worker;
 use super::{Happening, Micros, ProcessId, World};
-use crate::simulation::schedule::Thread;
+use crate::simulation::schedule::{Asked, Thread};
 
 /// Time for which a node compares its waits with earlier ones, which the faults have made long.
 const REMEMBERED_US: Micros = 60_000_000;
@@ -20,6 +22,18 @@ const RELIEF_US: Micros = 20_000_000;
 pub(super) struct Hang {
     thread: Thread,
     waiting: Vec<Happening>,
+}
+
+impl Hang {
+    /// Returns whether a follower of this leader waits for the hanging thread.
+    fn holds_up(&self, leader: &Raft, follower: NodeId) -> bool {
+        let is_for_it = |event: &Happening| matches!(event, Happening::Read(_, fetch) if fetch.purpose == FetchPurpose::Peer(follower));
+        match self.thread {
+            Thread::LogReader => self.waiting.iter().any(is_for_it),
+            Thread::SnapshotOut => !self.waiting.is_empty() && needs_snapshot(leader, follower),
+            _ => false,
+        }
+    }
 }
 
 impl Happening {
@@ -97,12 +111,14 @@ impl World {
         (0..self.machines.len()).filter(hangs).collect()
     }
 
-    /// Returns a machine whose hanging thread must cost no client its service: it either serves, or sends its clients
-    /// away. A hanging lookup holds up only the reads that need it, and closes no gate (docs/reference/nodes.md).
-    pub(super) fn hanging_at_the_gate(&self) -> Option<usize> {
-        let thread = |slot: &usize| Some(self.machines[*slot].process.as_ref()?.hang.as_ref()?.thread);
-        let mut hanging = self.hanging().into_iter();
-        hanging.find(|slot| !self.machines[*slot].is_left_out && thread(slot) != Some(Thread::Lookup))
+    /// Returns a machine with a hanging thread, and a read that can need that thread. The node must either serve it, or
+    /// send its clients away (docs/reference/nodes.md).
+    pub(super) fn hanging_at_the_gate(&self) -> Option<(usize, Asked)> {
+        let mut machines = self.machines.iter().filter(|machine| !machine.is_left_out);
+        machines.find_map(|machine| match machine.process.as_ref()?.hang.as_ref()?.thread {
+            Thread::Range => Some((machine.slot, Asked::List)),
+            _ => Some((machine.slot, Asked::Get)),
+        })
     }
 
     /// Returns the members without a hang, if some thread hangs and they can do without its node. Otherwise all
@@ -127,18 +143,17 @@ impl World {
         None
     }
 
-    /// Returns whether all followers lag behind a leader that cannot read what they lack (docs/reference/nodes.md).
-    pub(super) fn has_no_successor(&self) -> bool {
+    /// Returns whether each voter of the core lags, and waits for the hanging `log reader` or `snapshot out` of its leader
+    /// (docs/reference/nodes.md).
+    pub(super) fn has_no_successor(&self, core: &[usize]) -> bool {
         let process = self
             .leader()
             .and_then(|slot| self.machines[slot].process.as_ref());
         let parts = process.and_then(|process| process.hang.as_ref().zip(process.node.raft()));
         parts.is_some_and(|(hang, raft)| {
-            let mut voters = raft
-                .peer_progress()
-                .filter(|peer| raft.configuration().is_voter(peer.peer));
-            matches!(hang.thread, Thread::LogReader | Thread::SnapshotOut)
-                && voters.all(|peer| peer.matched < Some(raft.last().index))
+            let nodes = core.iter().map(|slot| NodeId(self.machines[*slot].identity.0));
+            let mut voters = nodes.filter(|node| raft.configuration().is_voter(*node));
+            voters.all(|voter| hang.holds_up(raft, voter))
         })
     }
 

@@ -45,7 +45,9 @@
 //! damage.rs         damaged states and their repair
 //! quarantine.rs     a node reported as diverged
 //! crash_points.rs   boundaries of a crash-point sweep
+//! service/          what each node owes its clients during the run
 //! settle.rs         the cluster must come to rest
+//! poor_leaders.rs   what it must do under a leader that keeps its faults
 //! scripted/         the same world, driven by a script
 //! wire.rs           encoding and hashing of messages
 //! ```
@@ -70,7 +72,7 @@ mod jobs;
 mod losses;
 mod machine;
 mod operators;
-
+mod poor_leaders;
 mod promises;
 mod quarantine;
 mod ranges;
@@ -80,7 +82,7 @@ mod requests;
 mod roster;
 mod scans;
 pub(crate) mod scripted;
-
+mod service;
 mod settle;
 mod snapshots;
 mod standing;
@@ -117,8 +119,9 @@ use self::jobs::{Job, JobStep};
 use self::machine::Machine;
 use self::operators::Operators;
 use self::scripted::Script;
+use self::service::Service;
+pub use self::service::ServiceCoverage;
 use self::settle::Settling;
-
 use self::store::StoreStep;
 use self::strikes::Strikes;
 use self::tenants::{TenantStep, Tenants};
@@ -127,6 +130,7 @@ use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
 use self::wire::{describe, fingerprint};
 use super::disasters::MOST_MACHINES;
+use super::end::End;
 use super::network::{Arrival, Network};
 use super::observer::{AppendLimits, Attempt, Observer, Observers, Timekeeping};
 use super::plan::{Accusation, CALM_AFTER_US, Ending};
@@ -377,7 +381,11 @@ pub(crate) struct World {
     /// State of a run without faults after its first election.
     calm: Option<Settling>,
     is_over: bool,
-    is_quorum_lost: bool,
+    /// The result of the final check.
+    end: Option<End>,
+    /// The first help that the cluster has needed to pass it.
+    help: Option<End>,
+    service: Service,
     arrivals: Vec<Arrival>,
     outputs_buffer: Vec<Output>,
     happened: u64,
@@ -428,7 +436,9 @@ impl World {
             settling: None,
             calm: None,
             is_over: false,
-            is_quorum_lost: false,
+            end: None,
+            help: None,
+            service: Service::new(plan),
             arrivals: Vec::new(),
             outputs_buffer: Vec::new(),
             happened: 0,
@@ -494,7 +504,17 @@ impl World {
             Happening::Start { slot, .. } => Some(slot),
             _ => happening.needs_running(),
         };
+        let may_begin_fault = match happening {
+            Happening::Step(number) => !self.scenario.steps[number].action.is_asked(),
+            Happening::Strike { .. } | Happening::LagGoesMute { .. } => true,
+            _ => false,
+        };
         self.happen(happening);
+        // A fault can be over before the next check.
+        if may_begin_fault {
+            self.follow_faults();
+        }
+        self.check_service();
         // A script reads the marks itself.
         if self.script.is_none() {
             self.pass_marks(passer);
@@ -576,6 +596,7 @@ impl World {
         let Some(process) = machine.process_of(id.life) else {
             return;
         };
+        self.service.note_input(self.now, (id.slot, local), &input);
         let committed = self.observer.of(id.slot).committed_for(id.slot);
         let verdict = process.conduct.handle(&mut process.node, local, input, committed);
         self.observer.judge(id.slot, verdict);
@@ -653,6 +674,7 @@ impl World {
             .note(self.now, Some(at), Traced::Reset, [of as u64, 0], || {
                 format!("by node{}", of + 1)
             });
+        self.service.health.note_link_fault((of, at), self.now);
         self.handle(id, Input::PeerReset(address));
     }
 
@@ -669,6 +691,11 @@ impl World {
     /// Returns the boundaries crossed within the range of the sweep.
     pub(crate) fn crossed(&self) -> &Crossed {
         &self.crossed
+    }
+
+    /// Returns the part of the run in which nodes had to serve.
+    pub(crate) fn service_coverage(&self) -> ServiceCoverage {
+        self.service.coverage
     }
 
     /// Returns the virtual time.
@@ -698,6 +725,12 @@ impl World {
             mark("links: a message reached another machine than its address names");
         }
         (reached != from).then_some(reached)
+    }
+
+    /// Returns whether the messages for a machine reach another one.
+    fn is_crossed(&self, slot: usize) -> bool {
+        let crosses = |fault: &Action| matches!(*fault, Action::CrossAddresses { node, other, .. } if slot == node || slot == other);
+        self.settling.is_none() && self.lasting.values().any(crosses)
     }
 
     /// Returns the slot of the machine with this address.

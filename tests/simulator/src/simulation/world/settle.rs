@@ -2,7 +2,8 @@
 //! core must then elect a leader and agree on one state within a bounded time. Each of its members must be ready, have an
 //! open gate, and serve a write and a linearizable read. An error or an unknown outcome does not count as service.
 //!
-//! Nodes with a hanging thread stay connected to the core, and may lead.
+//! Nodes with a hanging thread stay connected to the core, and may lead. So may a node outside the core, which keeps its faults
+//! (`poor_leaders.rs`).
 
 use raftkv_core::internal::Gate;
 use raftkv_protocol::NodeName;
@@ -10,6 +11,7 @@ use raftkv_raft::{Configuration, NodeId, Raft, RoleName};
 
 use super::machine::Process;
 use super::{Happening, Micros, World};
+use crate::simulation::end::End;
 use crate::simulation::operators::SparesCome;
 use crate::simulation::plan::{Ending, Plan};
 use crate::simulation::random::{Stream, stream};
@@ -20,7 +22,7 @@ use crate::simulation::trace::Traced;
 const LONGEST_KEY_TTL_MS: u64 = 5_000;
 /// Time until a node that returned under another address participates, with a margin. A link can repeat a message of its former
 /// process for 10 s. The members then wait for 5 s of silence, and the node for another 5 s.
-const MOVED_US: Micros = 22_000_000;
+pub(super) const MOVED_US: Micros = 22_000_000;
 /// Time after which a snapshot that did not fit is first tried again (docs/operations/full-disk.md).
 const SNAPSHOT_AGAIN_US: Micros = 30_000_000;
 /// Interval between checks whether the cluster has come to rest.
@@ -41,8 +43,7 @@ impl World {
     pub(super) fn settle(&mut self) {
         let ending = self.scenario.plan.ending;
         if ending == Ending::Abrupt {
-            self.is_over = true;
-            return;
+            return self.end_with(End::Abrupt);
         }
         let core = match ending {
             Ending::Calm => (0..self.machines.len()).collect(),
@@ -77,7 +78,7 @@ impl World {
                 self.isolate_perhaps(&core);
             }
             self.clients.heal(core.clone());
-            if let Some(address) = self.hanging_at_the_gate() {
+            if let Some((address, _)) = self.hanging_at_the_gate() {
                 self.clients.begin_mover(address);
             }
             self.tenants.heal();
@@ -122,13 +123,16 @@ impl World {
         self.trace.note(self.now, None, Traced::Settle, [0, 1], || {
             "no quorum is left".to_owned()
         });
-        self.is_quorum_lost = true;
-        self.is_over = true;
+        self.end_with(End::QuorumLost);
     }
 
-    /// Returns whether the run ended without a majority.
-    pub(crate) fn is_quorum_lost(&self) -> bool {
-        self.is_quorum_lost
+    fn end_with(&mut self, end: End) {
+        (self.end, self.is_over) = (Some(end), true);
+    }
+
+    /// Returns the way in which a run without a violation has ended. Only a stated limit ends one before its final check.
+    pub(crate) fn end(&self) -> End {
+        self.end.unwrap_or(End::StatedLimit)
     }
 
     /// Chooses a quorum of members with intact data. Until a cluster exists, all bootstrapping nodes are
@@ -310,7 +314,8 @@ impl World {
             }
         }
         if self.clients.is_mover_waiting && self.clients.is_idle(self.clients.mover()) {
-            self.ask(self.clients.mover(), Asked::Get, 0, 0);
+            let asked = self.hanging_at_the_gate().map_or(Asked::Get, |(_, asked)| asked);
+            self.ask(self.clients.mover(), asked, 0, 0);
         }
         if !self.can_go_on(&core) {
             // A machine outside the core has become a voter that the quorum needs, so it is healed too.
@@ -318,42 +323,31 @@ impl World {
             let core = self.core_beside_hangs().unwrap_or_else(|| self.good_members());
             return self.settle_with(core);
         }
-        let unrest = self.unrest(&core).map(|what| ("I20", what));
+        let reached = self.reached_by_leader(&core);
+        let unrest = self.unrest(&core, &reached).map(|what| ("I20", what));
         let unrest = unrest.or_else(|| {
-            self.unmet_rule(&core)
-                .or_else(|| self.serves_after_removal(&core))
-                .filter(|_| !self.is_led_from_outside(&core))
+            self.unmet_rule(&reached)
+                .or_else(|| self.serves_after_removal(&reached))
         });
         let rests_since = self.settling.as_ref().and_then(|settling| settling.rests_since);
         match (unrest, rests_since) {
             (Some(_), _) if self.now >= until && self.is_beyond_repair(&core) => {
-                (self.is_quorum_lost, self.is_over) = (true, true);
-                return;
-            }
-            (Some(_), _) if self.now >= until && self.has_poor_leader(&core) => {
-                self.kill(self.leader().expect("it leads"), Remains::PageCache, 0);
-                self.settling = None;
-                return self.settle_with(core);
-            }
-            (Some(_), _) if self.now >= until && self.voter_with_absent_peer(&core).is_some() => {
-                let voter = self.voter_with_absent_peer(&core).expect("it waits");
-                self.machines[voter].peers = Some(NodeSet::of(&core));
-                self.kill(voter, Remains::PageCache, 0);
-                self.settling = None;
-                return self.settle_with(core);
-            }
-            (Some(_), _) if self.now >= until && self.has_no_successor() => {
-                self.end_hangs();
-                self.settling = None;
-                return self.settle_with(self.good_members());
+                return self.end_with(End::BeyondRepair);
             }
             (Some((invariant, what)), _) if self.now >= until => {
-                self.observer.violate(invariant, None, what);
-                return;
+                let Some((help, core)) = self.help_as_operator(core) else {
+                    return self.observer.violate(invariant, None, what);
+                };
+                (self.help, self.settling) = (self.help.or(Some(help)), None);
+                return self.settle_with(core);
             }
             (None, since) if self.has_all_ended(&core, since.unwrap_or(self.now)) => {
-                self.is_over = true;
-                return;
+                let end = if reached == core {
+                    End::Whole
+                } else {
+                    End::LedFromOutside
+                };
+                return self.end_with(self.help.unwrap_or(end));
             }
             (None, None) => {
                 let until = self.now + self.expiry_bound();
@@ -364,6 +358,27 @@ impl World {
             (Some(_) | None, _) => {}
         }
         self.queue.push(self.now + LOOK_EVERY_US, Happening::CheckRest);
+    }
+
+    /// Does what the manual tells an operator to do if the core cannot come to rest by itself. Returns that help, and the
+    /// next core.
+    fn help_as_operator(&mut self, core: Vec<usize>) -> Option<(End, Vec<usize>)> {
+        let recently = self.now.saturating_sub(self.rest_bound() / 2);
+        let (help, stopped) = if let Some(leader) = self.leader_with_poor_links(&core, recently) {
+            (End::PoorLeaderStopped, leader)
+        } else if let Some(leader) = self.stranded_leader(&core) {
+            (End::DamagedLeaderStopped, leader)
+        } else if let Some(voter) = self.voter_with_absent_peer(&core) {
+            self.machines[voter].peers = Some(NodeSet::of(&core));
+            (End::AbsentPeerRemoved, voter)
+        } else if self.has_no_successor(&core) {
+            self.end_hangs();
+            return Some((End::NoSuccessor, self.good_members()));
+        } else {
+            return None;
+        };
+        self.kill(stopped, Remains::PageCache, 0);
+        Some((help, core))
     }
 
     /// Returns whether everything with a time to live has expired, if the plan demands it. Nothing is renewed
@@ -385,29 +400,6 @@ impl World {
         let tenants = &self.scenario.plan.tenants;
         let longest_ms = tenants.session_ttl_ms.max(tenants.lease_ttl_ms);
         2 * 1000 * longest_ms.max(LONGEST_KEY_TTL_MS) + self.rest_bound()
-    }
-
-    /// Returns whether a node outside the core leads. It may keep leading while it exchanges messages with a quorum,
-    /// and need not reach every node of the core. A leader with a hanging thread does reach them.
-    fn is_led_from_outside(&self, core: &[usize]) -> bool {
-        self.leader()
-            .is_some_and(|leader| !core.contains(&leader) && !self.hanging().contains(&leader))
-    }
-
-    /// Returns whether such a leader has lossy or slow links but still commits, or has a damaged state and reaches no
-    /// successor. It need not give way, so an operator stops it (docs/reference/nodes.md).
-    fn has_poor_leader(&self, core: &[usize]) -> bool {
-        let has_committed = self.observer.committed_at > Some(self.now.saturating_sub(self.rest_bound() / 2));
-        let network = &self.scenario.plan.network;
-        let is_bad =
-            network.lost_ppm + network.corrupted_ppm + network.reordered_ppm > 0 || self.has_slow_link();
-        let is_stranded = |leader: usize| {
-            self.machines[leader].is_damaged()
-                && core
-                    .iter()
-                    .any(|slot| self.network.is_cut(leader, *slot) || self.network.is_cut(*slot, leader))
-        };
-        self.is_led_from_outside(core) && (is_bad && has_committed || self.leader().is_some_and(is_stranded))
     }
 
     /// Returns the only voter if it does not lead, and its `--peers` has a machine outside the core that is no member. It waits
@@ -435,23 +427,27 @@ impl World {
         self.lasting.values().any(is_slow)
     }
 
-    /// Returns the operations that members of the core have yet to serve for the checker. If the leader is outside the
-    /// core, any one member is enough.
+    /// Returns the operations that members of the core have yet to serve for the checker. If the leader has a sound link to none
+    /// of them, any one member is enough.
     fn unchecked(&self, core: &[usize]) -> Vec<(usize, Asked)> {
-        let is_any_enough = self.is_led_from_outside(core);
+        let serves = |slot: &usize| self.is_member(*slot) && !self.observer.is_accused(*slot);
+        let reached = self.reached_by_leader(core);
+        let is_any_enough = !reached.iter().any(serves);
         let is_checked = |&(slot, asked): &(usize, Asked)| {
             let mut checked = self.clients.checked.iter();
             checked.any(|&(by, served)| served == asked && (by == slot || is_any_enough))
         };
-        core.iter()
-            .filter(|&&slot| self.is_member(slot) && !self.observer.is_accused(slot))
+        let slots = if is_any_enough { core } else { &reached };
+        slots
+            .iter()
+            .filter(|slot| serves(slot))
             .flat_map(|&slot| [(slot, Asked::Put), (slot, Asked::Get)])
             .filter(|operation| !is_checked(operation))
             .collect()
     }
 
-    /// Returns the reason why the core is not at rest.
-    fn unrest(&self, core: &[usize]) -> Option<String> {
+    /// Returns the reason why the core is not at rest. Only the machines that the leader has `reached` can follow it.
+    fn unrest(&self, core: &[usize], reached: &[usize]) -> Option<String> {
         let hanging = self.hanging();
         if let Some((slot, asked)) = self.unchecked(core).first() {
             return Some(format!(
@@ -467,10 +463,7 @@ impl World {
         if let Some(wrong) = self.wrong_voters() {
             return Some(wrong);
         }
-        if self.is_led_from_outside(core) {
-            return None;
-        }
-        if self.clients.is_mover_waiting {
+        if self.clients.is_mover_waiting && reached == core {
             return Some(format!(
                 "a client is neither served nor sent away; threads hang on {hanging:?}"
             ));
@@ -481,8 +474,13 @@ impl World {
                 "the healed core {core:?} does not leave a joint configuration"
             ));
         }
+        self.disagreement(core, reached)
+    }
+
+    /// Returns the reason why these machines of the core are not all ready with the same state.
+    fn disagreement(&self, core: &[usize], reached: &[usize]) -> Option<String> {
         let mut states = Vec::new();
-        for &slot in core.iter().filter(|&&slot| self.is_member(slot)) {
+        for &slot in reached.iter().filter(|&&slot| self.is_member(slot)) {
             let Some(process) = &self.machines[slot].process else {
                 return Some(format!(
                     "node{} of the healed core {core:?} does not run",
@@ -578,7 +576,7 @@ fn applying_us(plan: &Plan) -> Micros {
 }
 
 /// Returns the time for one entry to reach a follower that receives entries one by one.
-fn round_trip_us(plan: &Plan) -> Micros {
+pub(super) fn round_trip_us(plan: &Plan) -> Micros {
     let network = plan.network.delay_us + 4 * plan.network.jitter_us;
     let disk = plan.disk.sync_us + 4 * plan.disk.jitter_us;
     2 * network + 2 * disk + 4 * plan.gather_us + 500

@@ -216,6 +216,7 @@ impl World {
                     .iter_mut()
                     .for_each(|process| process.heard.started_at = local);
                 let id = ProcessId { slot, life };
+                self.service.note_start(self.now, slot);
                 self.expect_refusals(id, is_stand_in);
                 self.wants_poll(id);
                 self.begin_store(id);

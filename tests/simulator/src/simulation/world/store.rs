@@ -137,6 +137,7 @@ impl World {
                 self.now + takes
             }
         };
+        self.service.health.note_step(self.now, id.slot, &step, at);
         self.queue.push(at, Happening::Store(id, step));
     }
 

@@ -80,6 +80,11 @@ impl WatchThread {
             tick_at: None,
         }
     }
+
+    /// Returns the open watches, if the thread has neither an order nor a read left.
+    pub(super) fn open_when_idle(&self) -> Option<impl Iterator<Item = WatchName>> {
+        (self.orders.is_empty() && self.reading.is_none()).then(|| self.by_name.keys().copied())
+    }
 }
 
 fn connection(name: WatchName) -> ConnectionId {
@@ -108,6 +113,7 @@ impl World {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
+        self.service.note_order(id.slot, &order);
         process.watches.orders.push_back(order);
         if !std::mem::replace(&mut process.watches.is_taking, true) {
             let at = self.now + 1 + exponential(&mut self.watchers.rng, mean_us);
@@ -319,6 +325,7 @@ impl World {
     fn tell_watcher(&mut self, id: ProcessId, name: WatchName, response: Response, charged: u64) {
         let words = [connection(name).0, response.header.revision.0];
         self.trace_watch(id.slot, words, || format!("{name:?} {:?}", response.outcome));
+        self.service.note_part(id.slot, name, &response, charged);
         let has_unflushed_damage = response.outcome.is_err() && self.has_unflushed_damage(id.slot);
         self.watcher_hears(
             id,
