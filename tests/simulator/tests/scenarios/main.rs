@@ -19,6 +19,7 @@ mod former_places;
 mod founding;
 mod gate;
 mod giving_up;
+mod hanging_reads;
 mod histories;
 mod history_reach;
 mod homes;
