@@ -635,6 +635,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "the changes of a range have an empty page for each window in the gap of a recovery",
     ),
     (
+        "first_writes_dated_before_the_election",
+        "writes that have waited for a leader get the time of day at which the former one was lost",
+    ),
+    (
         "restarted_leader_trusts_an_old_record",
         "the first reads by age after a restart overlook the time without a leader (R74)",
     ),

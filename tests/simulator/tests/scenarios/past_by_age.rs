@@ -54,6 +54,21 @@ fn time_without_a_leader_counts_and_every_node_answers_alike() {
 }
 
 #[test]
+fn writes_that_have_waited_for_a_leader_are_dated_after_its_election() {
+    let mut cluster = timed(usual());
+    cluster.call(0, put("key", "old"));
+    (0..3).for_each(|machine| cluster.isolate(machine));
+    cluster.run_for(20 * SECOND);
+    let waiting = [0, 1, 2].map(|machine| cluster.ask_patiently(machine, put("key", "new"), 20 * SECOND));
+    (0..3).for_each(|machine| cluster.rejoin(machine));
+    for token in waiting {
+        assert_eq!(code(&cluster.wait(token)), None);
+    }
+    let leader = cluster.leader().unwrap();
+    assert_eq!(values(&ago(&mut cluster, leader, 10 * SECOND)), [b"old"]);
+}
+
+#[test]
 fn a_member_that_restarts_in_an_idle_cluster_learns_the_time() {
     let mut cluster = timed(usual());
     cluster.call(0, put("key", "old"));

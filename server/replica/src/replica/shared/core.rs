@@ -112,7 +112,7 @@ impl Core {
             applied: store.applied().unwrap_or(log.base.index),
         };
         let id = raft::NodeId(config.introduction.identity.0);
-        let clock = LogClock::restored(store.log_time_us(), log.log_times);
+        let clock = LogClock::restored(store.log_time_us(), log.log_times, now);
         planted!("quarantine_forgotten_at_restart" => let quarantine = None);
         Ok(Core {
             // The seed serves as incarnation: it is random, so no two processes share it.

@@ -95,10 +95,11 @@ impl Running {
 impl LogClock {
     /// Clock of a node whose log ends with these log times; see [`crate::log::Recovered::log_times`].
     /// `applied_us` is the log time of its state. After a compaction or a snapshot, no entry may be left that has it.
-    pub(crate) fn restored(applied_us: u64, log_times: Vec<(Index, u64)>) -> LogClock {
+    pub(crate) fn restored(applied_us: u64, log_times: Vec<(Index, u64)>, now: Time) -> LogClock {
         LogClock {
             applied_us,
             unapplied: log_times.into(),
+            seen_at: now,
             ..LogClock::default()
         }
     }
@@ -318,12 +319,16 @@ impl LogClock {
         (!is_known).then_some(WallTime { log_time_us, wall_us })
     }
 
-    /// Log time for a batch that is proposed now.
-    pub(crate) fn stamp_us(&mut self, now: Time) -> u64 {
+    /// Starts the clock if the core is the leader already, but its transition was not handled yet.
+    fn start_if_stopped(&mut self, now: Time) {
         if self.running.is_none() {
-            // The core is the leader already, but its transition was not handled yet.
             self.start(now);
         }
+    }
+
+    /// Log time for a batch that is proposed now.
+    pub(crate) fn stamp_us(&mut self, now: Time) -> u64 {
+        self.start_if_stopped(now);
         self.stamped(now);
         self.running
             .map_or(self.seen_us(), |running| running.read_us(now))
@@ -380,6 +385,9 @@ impl Core {
         if self.raft.role() != RoleName::Leader {
             return;
         }
+        planted!("first_writes_dated_before_the_election" if self.clock.running.is_none() => return);
+        // Otherwise the writes that have waited for this leader would be dated by the record of the former one.
+        self.clock.start_if_stopped(now);
         let applied = self.store.wall_clock().newest();
         let Some(wall_time) = self.clock.wall_time_to_record(now, applied) else {
             return;
@@ -495,7 +503,7 @@ mod tests {
             (vec![(index(9), 800)], 807),
         ];
         for (log_times, expected_us) in logs {
-            let mut clock = LogClock::restored(500, log_times);
+            let mut clock = LogClock::restored(500, log_times, Time(0));
             clock.start(Time(1_000));
             assert_eq!(clock.stamp_us(Time(1_007)), expected_us);
         }
