@@ -22,9 +22,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
+use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
-    Answer, ClusterVersion, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Owner, Record,
-    Revision, SessionId, decode_command, split_guard,
+    Answer, CheckedCommand, ClusterVersion, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Owner,
+    Record, Revision, SessionId, decode_command, split_guard,
 };
 use raftkv_raft::{Entry, EntryKind, Stamp};
 
@@ -50,13 +51,39 @@ pub struct ProposalId {
 impl ProposalId {
     /// Returns the identity of the proposal with this payload and stamp.
     pub fn of(command: &[u8], stamp: &Stamp) -> ProposalId {
-        // Each node puts its own guard before the command.
-        let command = split_guard(command).map_or(command, |(_, command)| command);
+        // Each node puts its own guard before the command. Under an idempotency key, it also draws an id, and drops the terms
+        // that its cluster version lacks.
+        let parts = match decode_command(command) {
+            Ok(Command::Once {
+                idempotency_key,
+                command,
+            }) => (idempotency_key, Command::without_drawn_id(command)),
+            _ => (
+                &[][..],
+                split_guard(command).map_or(command, |(_, command)| command),
+            ),
+        };
         ProposalId {
-            command: BuildHasherDefault::<DefaultHasher>::new().hash_one(command),
+            command: BuildHasherDefault::<DefaultHasher>::new().hash_one(parts),
             session: stamp.session,
             sequence: stamp.sequence,
         }
+    }
+
+    /// Returns the identity of a client's write.
+    pub fn of_request(command: &CheckedCommand) -> ProposalId {
+        let once = command.once();
+        let stamp = Stamp {
+            session: once.map_or(0, |once| once.session.0),
+            sequence: once.map_or(0, |once| once.sequence),
+            ..Stamp::default()
+        };
+        ProposalId::of(command.encoded(), &stamp)
+    }
+
+    /// Returns a number that is the same for all copies of the proposal.
+    pub fn number(self) -> u64 {
+        self.command
     }
 }
 
@@ -104,6 +131,8 @@ pub struct Ended {
     pub renewed: Moment,
     /// The entry before which it expired.
     pub at: Moment,
+    /// Whether it was due earlier, but the entries since then had too much else to expire.
+    pub has_waited: bool,
 }
 
 /// Result of a proposal at one position in the log.
@@ -164,6 +193,8 @@ pub struct Model {
     sessions: Versions<SessionId, Session>,
     /// Idempotency keys, by the index of the executed entry.
     names: Versions<u64, Named>,
+    /// Size of all answers that were ever stored under them.
+    receipt_bytes: usize,
     users: Versions<(), Users>,
     /// The last time of day that a leader has recorded, and its log time.
     wall_time_us: Option<(u64, u64)>,
@@ -175,6 +206,8 @@ pub struct Model {
     /// The client that a lease of that entry is charged to.
     caller: Option<Owner>,
     ended: Vec<Ended>,
+    /// The log time of the previous entry, if that has expired as much as one entry may.
+    backlog_until_us: Option<u64>,
 }
 
 impl Model {
@@ -195,6 +228,7 @@ impl Model {
             leases: Versions::default(),
             sessions: Versions::default(),
             names: Versions::default(),
+            receipt_bytes: 0,
             users: Versions::default(),
             wall_time_us: None,
             hold: Versions::default(),
@@ -203,6 +237,7 @@ impl Model {
             moment: Moment::default(),
             caller: None,
             ended: Vec::new(),
+            backlog_until_us: None,
         }
     }
 
@@ -210,12 +245,6 @@ impl Model {
     pub fn apply(&mut self, entry: &Entry, moment: Moment) -> Option<Attempt> {
         self.moment = moment;
         self.log_time_us = self.log_time_us.max(entry.stamp.log_time_us);
-        while let Some((at, _)) = self.deadlines.first()
-            && *at <= self.log_time_us
-        {
-            let (_, key) = self.deadlines.pop_first().expect("it was just seen");
-            self.change(&key, None, None);
-        }
         self.end_due();
         self.end_limits();
         self.follow_wall_time(entry);
@@ -271,7 +300,10 @@ impl Model {
                 idempotency_key,
                 command,
             } => return self.execute_named(idempotency_key, command),
-            Command::Auth(ref change) => self.change_users(change),
+            Command::Auth(ref change) => match ExtensionCommand::of(change) {
+                Some(ExtensionCommand::Forget(forgetting)) => self.forget(forgetting),
+                Some(ExtensionCommand::ExpectArchive(_)) | None => self.change_users(change),
+            },
             Command::GrantLease { id, ttl_ms } => self.grant_lease(id, ttl_ms),
             Command::RenewLeases { ref ids } => self.renew_leases(ids),
             Command::RevokeLease { id } => self.revoke_lease(id),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::internal::KeyTerms;
+use raftkv_protocol::internal::{ExtensionAnswer, Forgetting, Holdings, KeyTerms};
 use raftkv_protocol::{
     Answer, ClusterVersion, Command, ErrorCode, Guard, LeaseId, MAX_TTL_MS, Once, Owner, Revision,
     SESSION_WINDOW, SessionId, Txn, decode_command, split_guard,
@@ -18,6 +18,36 @@ use super::{Ended, Model, Moment, Outcome};
 
 /// Lifetime of an idempotency key, in microseconds of log time.
 const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
+
+/// Number of keys, leases and sessions that expire before one entry.
+const EXPIRIES_PER_ENTRY: u64 = 1000;
+
+/// Maximum size of a stored answer, and of all those of one session, in bytes.
+const MOST_ANSWER_BYTES: usize = 64 << 10;
+const MOST_SESSION_BYTES: usize = 1 << 20;
+
+/// Size that an idempotency key takes in addition to its answer, or a little more.
+const RECEIPT_BYTES: usize = 400;
+
+/// Returns the size of a stored answer. Only that of a transaction can be large.
+fn answer_bytes(outcome: &Outcome) -> usize {
+    match outcome {
+        Ok(Answer::Txn(result)) => {
+            1 + postcard::to_allocvec(result)
+                .expect("plain data always encodes")
+                .len()
+        }
+        _ => 0,
+    }
+}
+
+/// Returns the answer to a retry. If the first one does not fit into `room_bytes`, a retry learns only that it has run.
+fn stored(outcome: &Outcome, room_bytes: usize) -> Outcome {
+    match answer_bytes(outcome) <= room_bytes.min(MOST_ANSWER_BYTES) {
+        true => outcome.clone(),
+        false => Err(ErrorCode::OutcomeUnknown),
+    }
+}
 
 /// Objects of one kind after each entry.
 #[derive(Debug)]
@@ -92,12 +122,32 @@ pub struct Named {
     pub outcome: Outcome,
     command: Vec<u8>,
     until_us: u64,
+    /// Whether it was stored at cluster version 4 or later. An administrator can drop only such keys.
+    is_receipt: bool,
 }
 
 impl Model {
-    /// Expires due leases in the order of (deadline, id), each with its attached keys at one revision; then
-    /// sessions, then idempotency keys.
+    /// Expires due keys, each at a revision of its own; then leases in the order of (deadline, id), each with its attached
+    /// keys at one revision; then sessions, then idempotency keys. What exceeds the limit of an entry waits for the next one.
     pub(super) fn end_due(&mut self) {
+        let mut left = EXPIRIES_PER_ENTRY;
+        while let Some((at, _)) = self.deadlines.first()
+            && *at <= self.log_time_us
+            && left > 0
+        {
+            let (_, key) = self.deadlines.pop_first().expect("it was just seen");
+            self.change(&key, None, None);
+            // From cluster version 5 on, a long key counts for several.
+            let extra = u64::from(self.version >= ClusterVersion::V5) * (key.len() as u64 / 256);
+            left = left.saturating_sub(1 + extra);
+        }
+        self.end_due_leases(&mut left);
+        self.end_due_sessions(&mut left);
+        self.end_due_names(&mut left);
+        self.backlog_until_us = (left == 0).then_some(self.log_time_us);
+    }
+
+    fn end_due_leases(&mut self, left: &mut u64) {
         let now_us = self.log_time_us;
         let mut due: Vec<(u64, LeaseId, Lease)> = self
             .leases
@@ -106,14 +156,21 @@ impl Model {
             .map(|(id, lease)| (lease.deadline_us, *id, *lease))
             .collect();
         due.sort_unstable_by_key(|(deadline_us, id, _)| (*deadline_us, *id));
-        for (_, id, lease) in due {
-            self.reported_end(format!("lease {id}"), lease.ttl_ms, lease.renewed)
+        for (deadline_us, id, lease) in due {
+            if *left == 0 {
+                return;
+            }
+            self.reported_end(format!("lease {id}"), (lease.ttl_ms, deadline_us), lease.renewed)
                 .lease = Some(id);
             if lease.granted_in != self.moment.term {
                 mark("tenants: a lease ended under another leader than the one that granted it");
             }
-            self.end_lease(id);
+            *left = left.saturating_sub(1 + self.end_lease(id));
         }
+    }
+
+    fn end_due_sessions(&mut self, left: &mut u64) {
+        let now_us = self.log_time_us;
         let mut due: Vec<(u64, SessionId, u64, Moment)> = self
             .sessions
             .all_now()
@@ -122,29 +179,42 @@ impl Model {
             .collect();
         due.sort_unstable_by_key(|(deadline_us, id, ..)| (*deadline_us, *id));
         let index = self.index();
-        for (_, id, ttl_ms, renewed) in due {
-            self.reported_end(format!("session {id}"), ttl_ms, renewed);
+        for (deadline_us, id, ttl_ms, renewed) in due.into_iter().take(*left as usize) {
+            self.reported_end(format!("session {id}"), (ttl_ms, deadline_us), renewed);
             self.sessions.set(index, &id, None);
+            *left -= 1;
         }
-        let forgotten: Vec<u64> = self
+    }
+
+    /// Only the idempotency keys from before cluster version 4 can outlast their time in a backlog.
+    fn end_due_names(&mut self, left: &mut u64) {
+        let due = self
             .names
             .all_now()
-            .filter(|(_, named)| named.until_us <= now_us)
-            .map(|(at, _)| *at)
-            .collect();
-        for at in forgotten {
-            self.names.set(index, &at, None);
+            .filter(|(_, named)| named.until_us <= self.log_time_us);
+        let index = self.index();
+        for (at, is_receipt) in Vec::from_iter(due.map(|(at, named)| (*at, named.is_receipt))) {
+            if is_receipt || *left > 0 {
+                self.names.set(index, &at, None);
+                *left -= u64::from(!is_receipt);
+            }
         }
     }
 
     /// Records an expiry for the check against real time.
-    pub(super) fn reported_end(&mut self, what: String, ttl_ms: u64, renewed: Moment) -> &mut Ended {
+    fn reported_end(
+        &mut self,
+        what: String,
+        (ttl_ms, deadline_us): (u64, u64),
+        renewed: Moment,
+    ) -> &mut Ended {
         self.ended.push(Ended {
             what,
             lease: None,
             ttl_ms,
             renewed,
             at: self.moment,
+            has_waited: self.backlog_until_us >= Some(deadline_us),
         });
         self.ended.last_mut().expect("it was just added")
     }
@@ -204,7 +274,10 @@ impl Model {
         }
         let outcome = self.execute(command)?;
         if let Some(mut session) = self.sessions.now(&once.session).cloned() {
-            session.outcomes.insert(once.sequence, outcome.clone());
+            let room_bytes = MOST_SESSION_BYTES - session.outcomes.values().map(answer_bytes).sum::<usize>();
+            session
+                .outcomes
+                .insert(once.sequence, stored(&outcome, room_bytes));
             self.sessions.set(index, &once.session, Some(session));
         }
         Some(outcome)
@@ -229,14 +302,37 @@ impl Model {
         }
         let named = Named {
             name: own,
-            outcome: outcome.clone(),
+            outcome: stored(&outcome, MOST_ANSWER_BYTES),
             command: command.to_vec(),
+            is_receipt: self.version >= ClusterVersion::V4,
             until_us: self.log_time_us
                 + seconds.map_or(REMEMBERED_US, |seconds| u64::from(seconds) * 1_000_000),
         };
         let index = self.index();
+        self.receipt_bytes += RECEIPT_BYTES + answer_bytes(&named.outcome);
         self.names.set(index, &index, Some(named));
         Some(outcome)
+    }
+
+    /// Drops the idempotency keys of one owner. The answer counts none, because the store also counts some that have expired.
+    pub(super) fn forget(&mut self, forgetting: Forgetting) -> Outcome {
+        let Forgetting::KeysOf(owner) = forgetting else {
+            unreachable!("no run stores so many answers that the leader drops some")
+        };
+        let is_dropped = |named: &Named| named.is_receipt && Owner::of_idempotency_key(&named.name) == owner;
+        let dropped = self.names.all_now().filter(|(_, named)| is_dropped(named));
+        let index = self.index();
+        for at in Vec::from_iter(dropped.map(|(at, _)| *at)) {
+            self.names.set(index, &at, None);
+        }
+        let (keys, has_more) = (0, false);
+        let answer = ExtensionAnswer::Holdings(Holdings::Forgotten { keys, has_more });
+        Ok(Answer::Auth(Box::new(answer.into())))
+    }
+
+    /// Returns the size of all answers that were ever stored under idempotency keys, or a little more.
+    pub fn receipt_bytes(&self) -> usize {
+        self.receipt_bytes
     }
 
     pub(super) fn grant_lease(&mut self, id: Option<LeaseId>, ttl_ms: u64) -> Outcome {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, ClusterVersion, Command, Guard, Hold, KeySpan, LimitScope,
-    Password, Permission, PermissionKind, ROOT, RateLimit, Replay, decode_command, split_guard,
+    Owner, Password, Permission, PermissionKind, ROOT, RateLimit, Replay, decode_command, split_guard,
 };
 use raftkv_raft::{Entry, EntryKind};
 
@@ -289,10 +289,16 @@ impl Model {
 
     /// Returns whether the guard of an entry lets its command run. Otherwise the client learns that it failed.
     pub(super) fn passes_guard(&self, entry: &Entry, command: &Command<'_>) -> bool {
-        let Some(users) = self.users.now(&()).filter(|users| users.listed.is_enabled) else {
-            return true;
-        };
         let (guard, _) = split_guard(&entry.payload).expect("the command was decoded");
+        let Some(users) = self.users.now(&()).filter(|users| users.listed.is_enabled) else {
+            let Some(Guard::File { name, writes }) = guard else {
+                return true;
+            };
+            let leases = command.used_leases().into_iter();
+            let of_others = leases.filter(|id| Owner::of_lease(*id) != Some(Owner::of(&name)));
+            let mut keys = of_others.flat_map(|id| self.keys_on(id, self.revision));
+            return keys.all(|key| writes.iter().any(|span| span.contains(&key)));
+        };
         let is_of_leader = matches!(
             command,
             Command::Tick

@@ -53,10 +53,6 @@ pub const WAITING: &[(&str, &str)] = &[
         "a faulty driver: the simulated one never does it",
     ),
     (
-        "expiry backlog",
-        "a thousand keys with one deadline; the tests of the store cover it",
-    ),
-    (
         "leaving a joint configuration that is not the latest one was put off",
         "a change between two events of one poll: not reached in 6000 seeds",
     ),
@@ -67,14 +63,6 @@ pub const WAITING: &[(&str, &str)] = &[
     (
         "forwarded write answered by another cluster",
         "the leader of another cluster at our leader's address: not reached in 10000 seeds; a scenario covers it",
-    ),
-    (
-        "scrub asked for",
-        "operators who request a scrub; the tests of the replica cover it",
-    ),
-    (
-        "scrub asked for, outcome unknown",
-        "operators who request a scrub; the tests of the replica cover it",
     ),
     (
         "snapshot: damaged part dropped",

@@ -36,6 +36,9 @@
 //! disasters.rs  copies, restores and recoveries of directories; other clusters
 //! schedule.rs   timed steps of a run, as data
 //! operators.rs  membership changes and other operations
+//! workload.rs   plan for clients, times without writes, and skips of time
+//! mix.rs        the probabilities of the choices of clients, which differ from run to run
+//! arguments.rs  keys, values and ranges
 //! tenants.rs    plan for transactions, leases, sessions
 //! jobs.rs       plan for readers of history, archivers, replays
 //! floods.rs     plan for a client that floods the cluster
@@ -80,6 +83,7 @@
 //! the tests with real files; forced changes after which no majority holds
 //! the data; and crashes within a recovery, which the tests of the recovery code cover.
 
+mod arguments;
 mod clock;
 mod damage;
 mod disasters;
@@ -87,6 +91,7 @@ mod fault;
 mod floods;
 mod jobs;
 pub mod marks;
+mod mix;
 pub mod mutants;
 mod network;
 mod observer;
@@ -106,12 +111,14 @@ mod swarm;
 pub mod sweep;
 mod tenants;
 mod trace;
+mod workload;
 mod world;
 
 pub use disasters::{Disaster, Replacement, Source};
 pub use fault::FaultKind;
 pub use floods::FloodPlan;
 pub use jobs::JobPlan;
+pub use mix::Mix;
 pub use observer::Violation;
 pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};
 pub use plan::{
@@ -126,4 +133,5 @@ pub use search::{Found, in_parallel, run_seed, search, search_until, thread_cpu_
 pub use shrink::shrink;
 pub use strikes::{Strike, Victim};
 pub use tenants::{Call, TenantPlan};
+pub use workload::Lull;
 pub use world::scripted::{Cluster, DirectoryCopy, Results, Rot, Script};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::replica::{MemoryDefaults, RetentionConfig, ScrubConfig};
+use raftkv_core::replica::{HistoryDefaults, MemoryDefaults, RetentionConfig, ScrubConfig};
 use raftkv_core::store::StoreConfig;
 use raftkv_core::store::history::HistoryLimits;
 use raftkv_core::watch::HubSettings;
@@ -13,9 +13,11 @@ use serde::{Deserialize, Serialize};
 use super::fault::FaultKind;
 use super::floods::FloodPlan;
 use super::jobs::JobPlan;
+use super::mix::Mix;
 use super::operators::OperatorPlan;
 use super::schedule::NodeSet;
 use super::tenants::TenantPlan;
+use super::workload::Lull;
 
 /// Time by which the first election of a calm run must be over, in microseconds.
 pub(crate) const CALM_AFTER_US: u64 = 5_000_000;
@@ -152,6 +154,15 @@ pub struct StorePlan {
     pub history_age_us: u64,
     pub history_events: u64,
     pub history_bytes: u64,
+    /// Whether these three limits are defaults, which give way to clients that compact history.
+    #[serde(default)]
+    pub has_default_history: bool,
+    /// Number of revisions to which history is trimmed every five minutes; `None`: there is no such limit.
+    #[serde(default)]
+    pub history_revisions: Option<u64>,
+    /// Number of pages that a node reads at the same time; `None`: four.
+    #[serde(default)]
+    pub page_readers: Option<usize>,
     pub reserve_bytes: u64,
     /// Time to seal the events of a memtable, in microseconds.
     pub seal_us: u64,
@@ -179,6 +190,9 @@ impl Default for StorePlan {
             history_age_us: u64::MAX,
             history_events: u64::MAX,
             history_bytes: u64::MAX,
+            has_default_history: false,
+            history_revisions: None,
+            page_readers: None,
             reserve_bytes: 1 << 20,
             seal_us: 1_000,
             flush_us: 10_000,
@@ -204,6 +218,15 @@ impl StorePlan {
     pub fn memory_defaults(&self) -> MemoryDefaults {
         let mut defaults = MemoryDefaults::default();
         (defaults.memtables, defaults.cache) = (self.has_default_memory, self.has_default_memory);
+        defaults
+    }
+
+    /// Returns the limits of history that can give way.
+    #[must_use]
+    pub fn history_defaults(&self) -> HistoryDefaults {
+        let mut defaults = HistoryDefaults::default();
+        [defaults.age, defaults.events, defaults.bytes] = [self.has_default_history; 3];
+        defaults.revisions = self.history_revisions;
         defaults
     }
 
@@ -300,6 +323,18 @@ pub struct WorkloadPlan {
     pub value_bytes: usize,
     /// Time after which a client abandons an attempt, in microseconds.
     pub timeout_us: u64,
+    /// The habits of clients, tenants, watchers and jobs.
+    #[serde(default)]
+    pub mix: Mix,
+    /// Padding of most keys, in bytes.
+    #[serde(default)]
+    pub key_padding: usize,
+    /// Maximum size of one in 16 values, in bytes; 0: they are like the others.
+    #[serde(default)]
+    pub large_value_bytes: u64,
+    /// The time in which clients and tenants do not write, if there is one.
+    #[serde(default)]
+    pub lull: Option<Lull>,
 }
 
 /// Watchers, the watch threads of the nodes, and their limits. Names are those of
@@ -328,6 +363,12 @@ pub struct WatchPlan {
     pub conflate_after: u64,
     pub held_state_idle_us: u64,
     pub max_matches: usize,
+    /// Number of previous records that one step of a watch thread reads; `None`: it reads a window in one step.
+    #[serde(default)]
+    pub max_reads: Option<usize>,
+    /// Budget of the connections that carry several watches, in bytes; `None`: each watch has its own connection.
+    #[serde(default)]
+    pub shared_bytes: Option<u64>,
 }
 
 impl Default for WatchPlan {
@@ -348,6 +389,8 @@ impl Default for WatchPlan {
             conflate_after: settings.conflate_after,
             held_state_idle_us: 10_000_000,
             max_matches: settings.max_matches,
+            max_reads: None,
+            shared_bytes: None,
         }
     }
 }
@@ -356,6 +399,7 @@ impl WatchPlan {
     /// Returns the settings of the hubs.
     #[must_use]
     pub fn settings(&self) -> HubSettings {
+        let defaults = HubSettings::default();
         HubSettings {
             part_bytes: self.part_bytes,
             max_queued_bytes: self.max_queued_bytes,
@@ -363,7 +407,10 @@ impl WatchPlan {
             conflate_after: self.conflate_after,
             held_state_idle: Duration::from_micros(self.held_state_idle_us),
             max_matches: self.max_matches,
-            ..HubSettings::default()
+            max_reads: self.max_reads.unwrap_or(defaults.max_reads),
+            max_held_bytes: self.shared_bytes.unwrap_or(defaults.max_held_bytes),
+            small_queue_bytes: self.max_queued_bytes.div_ceil(16),
+            ..defaults
         }
     }
 }
@@ -395,6 +442,9 @@ pub struct Plan {
     pub gather_us: u64,
     /// Maximum deviation of each node's clock rate, in parts per million.
     pub clock_drift_ppm: u64,
+    /// Usual time by which all clocks skip ahead together, in microseconds; 0: they never do.
+    #[serde(default)]
+    pub time_skip_us: u64,
     /// Settings of the network.
     pub network: NetworkPlan,
     /// Settings of the disks.
@@ -526,6 +576,7 @@ impl Plan {
             leader_wait_us: 1_000_000,
             gather_us: 20,
             clock_drift_ppm: 100,
+            time_skip_us: 0,
             network: NetworkPlan {
                 delay_us: 100,
                 jitter_us: 100,
@@ -563,6 +614,10 @@ impl Plan {
                 holds_connections: false,
                 value_bytes: 16,
                 timeout_us: 2_000_000,
+                mix: Mix::default(),
+                key_padding: 0,
+                large_value_bytes: 0,
+                lull: None,
             },
             watches: WatchPlan::default(),
             tenants: TenantPlan::default(),
@@ -586,7 +641,7 @@ impl Plan {
     #[must_use]
     pub fn clock_bound_ppm(&self) -> Option<u64> {
         let lie = [FaultKind::ClockJump, FaultKind::ClockRate, FaultKind::LeaderStall];
-        let is_true = !self.kinds.iter().any(|kind| lie.contains(kind));
+        let is_true = self.time_skip_us == 0 && !self.kinds.iter().any(|kind| lie.contains(kind));
         is_true.then_some(self.clock_drift_ppm)
     }
 

@@ -74,6 +74,7 @@ pub(super) enum Part {
     UnequalTimeouts,
     Upgrades,
     Users,
+    Variety,
     Visitors,
     Watchers,
 }

@@ -40,6 +40,7 @@ pub(crate) enum Stream {
     Shape = 110,
     Strikes = 111,
     Extras = 112,
+    Variety = 113,
 }
 
 /// Returns the stream of one component; `which` distinguishes components of a kind.

@@ -128,7 +128,7 @@ fn draw_request(plan: &Plan, rng: &mut Rng) -> Action {
         _ => {
             return Action::Ask {
                 client: rng.usize(..plan.workload.clients),
-                asked: Asked::draw(rng),
+                asked: Asked::draw(rng, plan.workload.mix),
                 key: rng.u8(..plan.workload.keys),
                 via: 0,
             };

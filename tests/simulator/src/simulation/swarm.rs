@@ -13,10 +13,11 @@ use super::operators;
 use super::plan::{Accusation, CALM_AFTER_US, Ending, Plan, StorePlan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, chance, exponential, log_uniform, stream};
-use super::schedule::{Action, Asked, NodeSet, Scenario, Step};
+use super::schedule::{Action, NodeSet, Scenario, Step};
 use super::stalls::draw_stalls;
 use super::strikes::draw_strikes;
 use super::tenants;
+use super::workload;
 
 impl Scenario {
     /// Returns the scenario of a seed.
@@ -163,6 +164,7 @@ fn draw_optional_parts(plan: &mut Plan, profile: &Profile) {
     }
     let is_busy = stream(plan.seed, Stream::Busy, 0).bool();
     plan.busy = profile.has(Part::Busy, is_busy && plan.ending == Ending::Calm);
+    workload::draw_variety(plan, profile);
 }
 
 /// Draws delays below the election timeout. One process at a time sleeps for a good part of it, and one disk
@@ -397,7 +399,7 @@ fn draw_timeouts(plan: &mut Plan, rng: &mut Rng, style: &Style) {
 
 /// Draws all steps of a plan, ascending by time.
 fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
-    let mut steps = draw_operations(plan);
+    let mut steps = workload::draw_operations(plan);
     steps.extend(operators::draw_operations(plan));
     steps.extend(draw_disasters(plan, profile));
     steps.extend(draw_damage(plan, profile));
@@ -409,6 +411,8 @@ fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
     if profile.has(Part::Strikes, !plan.kinds.is_empty()) {
         steps.extend(draw_strikes(plan));
     }
+    workload::keep_lull(plan, &mut steps);
+    steps.extend(workload::draw_skips(plan));
     for (number, kind) in plan.kinds.iter().enumerate() {
         let rng = &mut stream(plan.seed, Stream::Faults, *kind as u64);
         let Some((least, most)) = kind.per_minute() else {
@@ -433,71 +437,4 @@ fn draw_steps(plan: &Plan, profile: &Profile) -> Vec<Step> {
     }
     steps.sort_by_key(|step| step.at_us);
     steps
-}
-
-fn draw_operations(plan: &Plan) -> Vec<Step> {
-    let load = &plan.workload;
-    let rng = &mut stream(plan.seed, Stream::Clients, 0);
-    let Some(mean_us) = 1_000_000_u64.checked_div(load.operations_per_second) else {
-        return Vec::new();
-    };
-    let mut steps = Vec::new();
-    let mut at_us = exponential(rng, mean_us);
-    let mut burst_ends = at_us;
-    while at_us < plan.length_us {
-        if load.comes_in_bursts && at_us > burst_ends {
-            at_us += log_uniform(rng, 100_000, 3_000_000);
-            burst_ends = at_us + log_uniform(rng, 50_000, 1_000_000);
-        }
-        let action = Action::Ask {
-            client: rng.usize(..load.clients),
-            asked: Asked::draw(rng),
-            key: rng.u8(..load.keys),
-            via: rng.usize(..plan.nodes),
-        };
-        steps.push(Step { at_us, action });
-        at_us += exponential(rng, mean_us).max(1);
-    }
-    steps
-}
-
-/// Draws a listing. Some revisions are slightly above the latest one.
-fn draw_listing(rng: &mut Rng) -> Asked {
-    let permille = rng.u16(..1050);
-    match rng.u32(..10) {
-        0..4 => Asked::List,
-        4 => Asked::LeaseList,
-        5 => Asked::StaleList,
-        6 => Asked::ListCount,
-        7 => Asked::ListPast { permille },
-        8 => Asked::ListAgo {
-            ago_ms: log_uniform(rng, 1, 20_000) - 1,
-        },
-        _ => Asked::GetPast { permille },
-    }
-}
-
-impl Asked {
-    pub(super) fn draw(rng: &mut Rng) -> Asked {
-        match rng.u32(..100) {
-            0..29 => Asked::Put,
-            29..39 => Asked::Get,
-            39..49 => Asked::LeaseGet,
-            49..54 => draw_listing(rng),
-            54..64 => Asked::PutIf,
-            64..69 => Asked::PutAbsent,
-            69..77 => Asked::Delete,
-            77..82 => Asked::DeleteIf,
-            82..84 => Asked::StaleGet,
-            84..86 => Asked::RecentGet {
-                within_ms: log_uniform(rng, 5, 2_000),
-            },
-            86..93 => Asked::PutTtl {
-                ttl_ms: log_uniform(rng, 1, 5_000),
-            },
-            93..95 => Asked::PutOverTtl,
-            95..97 => Asked::DeleteTtl,
-            _ => Asked::GetTtl,
-        }
-    }
 }

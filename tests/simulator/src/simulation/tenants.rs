@@ -6,13 +6,18 @@ use fastrand::Rng;
 use raftkv_protocol::SigningKey;
 use serde::{Deserialize, Serialize};
 
+use super::mix::Mix;
 use super::plan::{Ending, Plan};
 use super::profile::{Part, Profile};
 use super::random::{Stream, exponential, log_uniform, stream};
 use super::schedule::{Action, Step};
+use super::workload::{draw_key, draw_pause};
 
 /// The key of login tokens with which clients enable authentication.
 pub(crate) const LOGIN_KEY: SigningKey = SigningKey([1; 32]);
+
+/// Maximum number of past requests that a tenant may repeat.
+pub(crate) const REMEMBERED: u8 = 32;
 
 /// Longest time between two renewals for which a leader promises the second one.
 const REACH_MS: u64 = 60_000;
@@ -54,6 +59,9 @@ pub struct TenantPlan {
     /// Whether tenants begin holds.
     #[serde(default)]
     pub holds: bool,
+    /// Maximum number of keys that one [`Call::Load`] writes; 0: there is no such call.
+    #[serde(default)]
+    pub load_keys: u32,
 }
 
 /// Request of a tenant.
@@ -112,6 +120,43 @@ pub enum Call {
     Again {
         back: u8,
     },
+    /// Put or delete with a condition, outside a transaction.
+    Write {
+        key: u8,
+    },
+    /// Transaction that writes very many keys with one lifetime.
+    Load,
+    /// Transaction that deletes many of those.
+    Unload,
+    /// Read of several keys at one revision.
+    GetSeveral,
+    /// Read of a page of the keys of a lease.
+    LeaseKeys,
+    /// Read of the list of leases.
+    ListLeases,
+    /// Compaction of history, as a client of etcd asks for it.
+    Compact,
+    /// Trim of history by an administrator.
+    Trim,
+    /// An administrator drops the idempotency keys of one client.
+    Forget,
+    /// An administrator starts a scrub.
+    Scrub,
+}
+
+impl Call {
+    /// Returns whether the call can add an entry to the log.
+    pub(super) fn is_write(self) -> bool {
+        !matches!(
+            self,
+            Call::Get { .. }
+                | Call::GetSeveral
+                | Call::Look
+                | Call::LeaseKeys
+                | Call::ListLeases
+                | Call::Leave
+        )
+    }
 }
 
 /// Draws tenants in two of three runs.
@@ -141,6 +186,7 @@ pub(super) fn draw_tenants(plan: &mut Plan, profile: &Profile) {
         imports: has(Part::Imports, plan.begins_with_version_2()),
         // The leader releases a hold at once, unless a learner is missing.
         holds: has(Part::Holds, plan.begins_with_version_2() && has_fixed_members),
+        load_keys: 0,
     };
     if !profile.has(Part::Holder, rng.bool()) {
         plan.tenants.holder_ttl_ms = 0;
@@ -171,14 +217,38 @@ pub(super) fn draw_calls(plan: &Plan) -> Vec<Step> {
     while at_us < plan.length_us {
         let action = Action::Call {
             tenant: rng.usize(..tenants.tenants),
-            call: draw_call(tenants, rng),
+            call: draw_call(tenants, rng, plan.workload.mix),
             via: rng.usize(..plan.nodes),
         };
         steps.push(Step { at_us, action });
-        at_us += exponential(rng, mean_us).max(1);
+        at_us += draw_pause(rng, plan.workload.mix, mean_us);
     }
     steps.extend(draw_holds(plan));
+    steps.extend(draw_loads(plan));
     steps
+}
+
+/// Draws a few calls with very many keys.
+fn draw_loads(plan: &Plan) -> Vec<Step> {
+    let rng = &mut stream(plan.seed, Stream::Tenants, 3);
+    let count = if plan.tenants.load_keys > 0 {
+        rng.usize(2..=4)
+    } else {
+        0
+    };
+    let step = |number: usize| Step {
+        at_us: plan.length_us / 6 * (number as u64 + 1) + rng.u64(..plan.length_us / 6),
+        action: Action::Call {
+            tenant: rng.usize(..plan.tenants.tenants),
+            call: if number == 0 || rng.bool() {
+                Call::Load
+            } else {
+                Call::Unload
+            },
+            via: rng.usize(..plan.nodes),
+        },
+    };
+    (0..count).map(step).collect()
 }
 
 /// Draws the calls of the holder, for one lease after another.
@@ -199,36 +269,77 @@ fn draw_holds(plan: &Plan) -> Vec<Step> {
     steps
 }
 
-fn draw_call(plan: &TenantPlan, rng: &mut Rng) -> Call {
-    let key = rng.u8(..plan.keys);
+fn draw_call(plan: &TenantPlan, rng: &mut Rng, mix: Mix) -> Call {
+    let key = draw_key(rng, mix, plan.keys);
     if rng.u32(..100) < plan.lease_percent {
-        return match rng.u32(..20) {
-            0..4 => Call::Grant {
-                ttl_ms: log_uniform(rng, 1, plan.lease_ttl_ms),
-                id: rng.bool().then(|| rng.u8(1..4)),
-            },
-            4..10 => Call::Hang { key },
-            10..15 => Call::Renew,
-            15 => Call::Revoke,
-            16..19 => Call::Look,
-            _ => Call::Leave,
-        };
+        return draw_lease_call(plan, rng, mix, key);
     }
-    match rng.u32(..40) {
-        0..12 => Call::Transact { draw: rng.u32(..) },
-        12..20 => Call::Increment { key },
-        20..23 => Call::Put { key },
-        23..25 => Call::Delete { key },
-        25..28 => Call::Get { key },
-        28..31 => Call::Named {
-            name: rng.u8(..40),
-            key: key % 2,
-        },
-        31..34 => Call::Again { back: rng.u8(..4) },
-        34..37 => Call::OpenSession {
-            ttl_ms: log_uniform(rng, 50, plan.session_ttl_ms),
-        },
-        37 | 38 => Call::KeepSession,
-        _ => Call::CloseSession,
+    // These calls end the history and the idempotency keys that other checks need.
+    if mix.has("maintenance", 3) && rng.u32(..12) == 0 {
+        return mix.draw(
+            rng,
+            "kinds of maintenance",
+            &[
+                (1, &|_| Call::Compact),
+                (1, &|_| Call::Trim),
+                (1, &|_| Call::Forget),
+                (1, &|_| Call::Scrub),
+            ],
+        );
     }
+    mix.draw(
+        rng,
+        "kinds of calls",
+        &[
+            (12, &|rng| Call::Transact { draw: rng.u32(..) }),
+            (8, &|_| Call::Increment { key }),
+            (3, &|_| Call::Put { key }),
+            (2, &|_| Call::Delete { key }),
+            (3, &|_| Call::Get { key }),
+            (3, &|rng| Call::Named {
+                name: rng.u8(..40),
+                key: key % 2,
+            }),
+            (3, &|rng| Call::Again { back: rng.u8(..4) }),
+            (3, &|rng| Call::OpenSession {
+                ttl_ms: log_uniform(rng, 50, plan.session_ttl_ms),
+            }),
+            (2, &|_| Call::KeepSession),
+            (1, &|_| Call::CloseSession),
+            (0, &|_| Call::Write { key }),
+            (0, &|_| Call::GetSeveral),
+            (0, &|rng| Call::Again {
+                back: rng.u8(..REMEMBERED),
+            }),
+            // Transactions have the most arguments.
+            (0, &|rng| Call::Transact { draw: rng.u32(..) }),
+        ],
+    )
+}
+
+fn draw_lease_call(plan: &TenantPlan, rng: &mut Rng, mix: Mix, key: u8) -> Call {
+    let shortest_ms = match mix.varies(rng, "long leases") {
+        true => plan.lease_ttl_ms / 8,
+        false => 1,
+    };
+    let grant = |rng: &mut Rng| Call::Grant {
+        ttl_ms: log_uniform(rng, shortest_ms, plan.lease_ttl_ms),
+        id: rng.bool().then(|| rng.u8(1..4)),
+    };
+    mix.draw(
+        rng,
+        "kinds of calls for leases",
+        &[
+            (4, &grant),
+            (6, &|_| Call::Hang { key }),
+            (5, &|_| Call::Renew),
+            (1, &|_| Call::Revoke),
+            (3, &|_| Call::Look),
+            (1, &|_| Call::Leave),
+            (0, &|_| Call::LeaseKeys),
+            (0, &|_| Call::ListLeases),
+            // The other calls need a lease, so few mixes lack grants.
+            (0, &grant),
+        ],
+    )
 }

@@ -5,7 +5,7 @@
 //! state at its position, and if no operation is ordered before one that had ended when it began.
 
 use bytes::Bytes;
-use raftkv_protocol::{Answer, Condition, Record, Response, Revision};
+use raftkv_protocol::{Answer, Condition, Consistency, KeyValue, Record, Response, Revision};
 
 use super::{Attempt, Listing, Observer};
 use crate::simulation::schedule::Asked;
@@ -27,6 +27,11 @@ impl Observer {
     /// see a lower one.
     pub(crate) fn shown_revision(&self) -> u64 {
         self.shown_revision
+    }
+
+    /// Returns the record of a key at that revision.
+    pub(crate) fn shown_record(&self, key: &[u8]) -> Option<Record> {
+        self.model.record_at(key, self.shown_revision)
     }
 
     /// Records an attempt that was reported as failed. It must never have an effect.
@@ -74,6 +79,31 @@ impl Observer {
             _ => None,
         };
         self.shown_revision = self.shown_revision.max(place.unwrap_or(0));
+    }
+
+    /// Checks the answer to a read of several keys. It has the records of the first ones, all at one revision.
+    pub(crate) fn several_answered(
+        &mut self,
+        slot: usize,
+        (keys, consistency): (&[Bytes], Consistency),
+        floor: u64,
+        response: &Response,
+    ) {
+        let Ok(answer) = &response.outcome else { return };
+        let at = response.header.revision.0;
+        let existing = |key: &Bytes| {
+            let (key, record) = (key.clone(), self.model.record_at(key, at)?);
+            Some(KeyValue { key, record })
+        };
+        let is_true = matches!(answer, Answer::Range(page) if page.at.0 == at
+            && (1..=keys.len() as u64).contains(&page.count)
+            && page.kvs == Vec::from_iter(keys.iter().take(page.count as usize).filter_map(existing)));
+        if !is_true || at > self.model.revision() || (at < floor && !consistency.is_local()) {
+            let what = format!("{keys:?} were read as {answer:?} at revision {at}, after {floor} was shown");
+            self.violate("I16", Some(slot), what);
+        } else if !consistency.is_local() {
+            self.shown_revision = self.shown_revision.max(at);
+        }
     }
 
     fn read(&mut self, slot: usize, invocation: &Invocation, found: Option<&Record>, at: u64) -> Option<u64> {

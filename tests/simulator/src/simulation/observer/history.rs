@@ -216,7 +216,12 @@ impl Observer {
                     (Some((first, ..)), _) => first,
                     (None, At::Revision(asked)) => asked.0,
                     (None, At::Latest) => to,
-                    (None, At::Ago { .. }) => from,
+                    (None, At::Ago { ago_ms }) => {
+                        // A time after the newer revision compares that with itself.
+                        let floor = listing.must_see().filter(|_| from < to);
+                        self.check_age(from, ago_ms, floor.map_or(0, |floor| floor.revision))?;
+                        from
+                    }
                 };
                 if (from, to) != (wanted_from, listing.to().unwrap_or(to)) {
                     return Err("it compares other revisions".to_owned());
@@ -243,7 +248,7 @@ impl Observer {
             if one.before != expected {
                 return Err(format!("{:?} was {expected:?} at revision {at}", one.key));
             }
-            self.check_remaining(&one.key, at, one.before_remaining_ms)?;
+            self.check_remaining(&one.key, (at, one.change.revision.0), one.before_remaining_ms)?;
         }
         match (&listing.last, found.first()) {
             (Some(_), Some(_)) if is_diff => mark("jobs: a diff was read in several pages"),
@@ -365,18 +370,8 @@ impl Observer {
         if *found != expected {
             return Err(format!("{key:?} was {expected:?} at revision {at}"));
         }
-        self.check_remaining(key, at, change.remaining_ms)
-    }
-
-    /// Checks that a record has a remaining time if it has a deadline, and no more than at this revision.
-    fn check_remaining(&self, key: &Bytes, at: u64, remaining_ms: Option<u64>) -> Result<(), String> {
-        let deadline_us = self.model.deadline_at(key, at);
-        let most_ms =
-            deadline_us.map(|deadline_us| deadline_us.saturating_sub(self.model.log_time_of(at)) / 1000);
-        match remaining_ms.is_some() == most_ms.is_some() && remaining_ms <= most_ms {
-            true => Ok(()),
-            false => Err(format!("{key:?} had {most_ms:?} ms left at revision {at}")),
-        }
+        self.check_remaining(key, (at, at), change.remaining_ms)?;
+        self.check_origin(change)
     }
 }
 

@@ -28,6 +28,8 @@
 //! archive.rs    pages of an archive
 //! replay.rs     replay of another store
 //! tenure.rs     transactions, leases, sessions
+//! leases.rs     reads of leases
+//! dates.rs      times and authors in answers
 //! renewals.rs   renewals that are answered before the log has them
 //! timekeeping.rs  the clocks of a run
 //! watches.rs    watch events
@@ -41,9 +43,11 @@ mod archive;
 mod clusters;
 mod conduct;
 mod confirmations;
+mod dates;
 mod durability;
 mod elections;
 mod history;
+mod leases;
 mod logs;
 mod members;
 mod messages;
@@ -186,6 +190,8 @@ pub(crate) struct Observer {
     shown_index: u64,
     /// Copies of the proposals of tenants.
     copies: HashMap<ProposalId, tenure::Copies>,
+    /// The authors of the writes of clients and tenants.
+    authors: HashMap<ProposalId, Option<raftkv_protocol::Author>>,
     renewals: renewals::Renewals,
     timekeeping: Timekeeping,
     /// Term and revision of the last trim of history.
@@ -246,6 +252,7 @@ impl Observer {
             shown_revision: 1,
             shown_index: 0,
             copies: HashMap::new(),
+            authors: HashMap::new(),
             renewals: renewals::Renewals::default(),
             timekeeping,
             trim: None,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    At, Consistency, Cursor, ErrorCode, Failure, KeyValue, Order, RangePage, RangeRequest, Record, Shape,
+    At, Consistency, Cursor, ErrorCode, Failure, KeyValue, Order, RangePage, RangeRequest, Shape, UsageEntry,
 };
 
 use super::{Invocation, Observer};
@@ -62,7 +62,25 @@ impl Observer {
             let what = format!("{invocation:?} got {page:?}: {what}");
             self.violate("I16", Some(slot), what);
         }
-        (listing.request.consistency != Consistency::Stale).then_some(at)
+        if let Err(what) = self.check_times(listing, page, invocation.floor) {
+            let what = format!("{invocation:?} got {page:?}: {what}");
+            self.violate("I64", Some(slot), what);
+        }
+        (!listing.request.consistency.is_local()).then_some(at)
+    }
+
+    /// Checks the age of a page's state, and the remaining times of its keys.
+    fn check_times(&self, listing: &Listing, page: &RangePage, floor: u64) -> Result<(), String> {
+        let at = page.at.0;
+        if let (At::Ago { ago_ms }, None) = (listing.request.at, listing.of) {
+            self.check_age(at, ago_ms, floor)?;
+        }
+        let wanted = listing.request.with_lifetimes.then_some(page.kvs.len());
+        if page.remaining_ms.as_ref().map(Vec::len) != wanted {
+            return Err(format!("it must have {wanted:?} remaining times"));
+        }
+        let mut times = page.kvs.iter().zip(page.remaining_ms.iter().flatten());
+        times.try_for_each(|(kv, remaining_ms)| self.check_remaining(&kv.key, (at, at), *remaining_ms))
     }
 
     fn check_page(&self, request: &RangeRequest, page: &RangePage) -> Result<(), String> {
@@ -78,7 +96,7 @@ impl Observer {
             .filter(|(key, ..)| request.span.contains(key) && is_lagging(key))
             .map(|(key, record, _)| KeyValue {
                 key: key.clone(),
-                record: shaped(record, request.shape),
+                record: record.clone(),
             })
             .collect();
         if request.order == Order::Descending {
@@ -95,11 +113,19 @@ impl Observer {
         let next = expected.get(count).map(|next| next.key.clone());
         expected.truncate(count);
         let last = expected.last().map(|last| last.key.clone());
-        if request.shape == Shape::CountOnly {
-            expected.clear();
+        let usage = request.usage_below.map(|prefix_bytes| {
+            let sizes = expected
+                .drain(..)
+                .map(|kv| (kv.key, kv.record.value.len() as u32));
+            UsageEntry::of_keys(sizes, prefix_bytes as usize).into_boxed_slice()
+        });
+        match request.shape {
+            Shape::Records => {}
+            Shape::KeysOnly => expected.iter_mut().for_each(|kv| kv.record.value.clear()),
+            Shape::CountOnly => expected.clear(),
         }
-        if page.kvs != expected {
-            return Err(format!("the log has {expected:?}"));
+        if (&page.kvs, &page.usage) != (&expected, &usage) {
+            return Err(format!("the log has {expected:?} and {usage:?}"));
         }
         // A page can end at a deleted key after its last one. The cursor then lies before the next key.
         let is_in_order = |first: &Bytes, second: &Bytes| match request.order {
@@ -145,15 +171,5 @@ impl Observer {
             );
             self.violate("I16", Some(slot), what);
         }
-    }
-}
-
-fn shaped(record: &Record, shape: Shape) -> Record {
-    match shape {
-        Shape::Records | Shape::CountOnly => record.clone(),
-        Shape::KeysOnly => Record {
-            value: bytes::Bytes::new(),
-            ..record.clone()
-        },
     }
 }

@@ -16,13 +16,13 @@
 //! of its client. Under any faults, it expires with the first command after it has had leaders for that time.
 //! That command comes soon under a leader that no fault affects, and at the latest when the cluster is at rest (I20).
 
-use bytes::Bytes;
 use raftkv_model::{Done, Outcome, ProposalId};
-use raftkv_protocol::{Answer, Command, ErrorCode, LeaseState, Response, Revision, decode_command};
+use raftkv_protocol::internal::{ExtensionAnswer, Holdings};
+use raftkv_protocol::{Answer, Command, ErrorCode, Failure, Response, Revision, decode_command};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
-use super::{Observer, Undecided};
+use super::Observer;
 use crate::simulation::queue::Micros;
 
 /// Error of the simulated clocks over several terms.
@@ -109,7 +109,15 @@ impl Observer {
         self.longest_gap_us = self.longest_gap_us.max(self.now - before);
         let moment = self.moment_of(entry, seen_us);
         self.model.apply(entry, moment);
-        self.check_trim(entry);
+        // Administrators repeat their trims.
+        if !self.copies.contains_key(&id)
+            || !matches!(
+                decode_command(&entry.payload),
+                Ok(Command::KeepHistoryFrom { .. })
+            )
+        {
+            self.check_trim(entry);
+        }
         // A follower sends a transaction that only reads to the next leader, if the former one has not seen its result.
         if !only_reads(entry) {
             self.check_copies(id);
@@ -157,7 +165,7 @@ impl Observer {
             });
             let is_overdue = !self.timekeeping.may_be_slow(renewed.seen_us, at.seen_us)
                 && self.led_us(renewed.seen_us, at.seen_us) > ttl_us + 2 * drift_us + ROUNDING_US;
-            if is_early || is_late || is_overdue {
+            if is_early || (is_late || is_overdue) && !ended.has_waited {
                 let what = format!(
                     "{} had a lifetime of {} ms, was last renewed at {renewed:?}, and expired at {at:?}",
                     ended.what, ended.ttl_ms
@@ -167,20 +175,12 @@ impl Observer {
         }
     }
 
-    /// Returns the time from `from` until before `to` that lies between committed commands of one leader. Promises,
-    /// trims and notes of an archive do not count, because they can get their log time before the poll that writes them.
+    /// Returns the time from `from` until before `to` that lies between committed commands of one leader.
     fn led_us(&self, from: Micros, to: Micros) -> Micros {
         let recent = self.decided_entries.iter().rev();
         let recent = recent.take_while(|decided| decided.since >= from);
-        let shows_its_time = |decided: &&Undecided| {
-            decided.since < to
-                && decided.entry.kind == EntryKind::Command
-                && !matches!(
-                    decode_command(&decided.entry.payload),
-                    Ok(Command::RenewLeases { .. } | Command::KeepHistoryFrom { .. } | Command::Auth(_))
-                )
-        };
-        let commands = Vec::from_iter(recent.filter(shows_its_time));
+        let commands =
+            Vec::from_iter(recent.filter(|decided| decided.since < to && decided.shows_its_time()));
         let terms = commands.chunk_by(|one, other| one.entry.id.term == other.entry.id.term);
         terms.map(|term| term[0].since - term[term.len() - 1].since).sum()
     }
@@ -199,10 +199,7 @@ impl Observer {
         floor: Floor,
         response: &Response,
     ) {
-        let reported: Outcome = match &response.outcome {
-            Ok(answer) => Ok(answer.clone()),
-            Err(failure) => Err(failure.code),
-        };
+        let reported = modelled(&response.outcome);
         let shown = response.header.revision.0;
         let done = self.model.done(id);
         // Several clients may send the same proposal, and each copy of a retry has its own position. One of
@@ -249,37 +246,18 @@ impl Observer {
         }
     }
 
-    /// Checks the data of a lease that a client has read.
-    pub(crate) fn lease_received(
-        &mut self,
-        slot: usize,
-        id: raftkv_protocol::LeaseId,
-        floor: Floor,
-        response: &Response,
-    ) {
-        let Ok(Answer::Lease(reported)) = &response.outcome else {
-            return;
-        };
-        let at = response.header.revision.0;
-        let indices = self.model.indices_at(at);
-        let is_true = |index: u64| {
-            let lease = self.model.lease_at(index, id);
-            match (reported, lease) {
-                (None, None) => true,
-                (Some(reported), Some(lease)) => {
-                    let keys = self.model.keys_on(id, at);
-                    is_lease(reported, lease.ttl_ms, &keys)
-                }
-                _ => false,
-            }
-        };
-        let first = (*indices.start()).max(floor.index);
-        let found = (first..=*indices.end()).find(|index| is_true(*index));
-        if at < floor.revision || found.is_none() {
-            let what = format!("lease {id} was reported as {reported:?} at revision {at}; {floor:?}");
-            self.violate("I16", Some(slot), what);
+    /// Checks the answer to an administrator's trim of history.
+    pub(crate) fn trim_answered(&mut self, slot: usize, Revision(oldest): Revision, floor: Floor) {
+        let kept = self.model.oldest_kept();
+        if kept < oldest.min(floor.revision) {
+            let what = format!("a trim to {oldest} was acknowledged, the log keeps history from {kept} on");
+            self.violate("I12", Some(slot), what);
         }
-        self.shown_revision = self.shown_revision.max(at);
+    }
+
+    /// Returns the size of all answers that were ever stored under idempotency keys.
+    pub(crate) fn receipt_bytes(&self) -> usize {
+        self.model.receipt_bytes()
     }
 }
 
@@ -288,11 +266,18 @@ fn only_reads(entry: &Entry) -> bool {
         && matches!(decode_command(&entry.payload), Ok(Command::Txn(txn) | Command::EtcdTxn(txn)) if txn.only_reads())
 }
 
-fn is_lease(reported: &LeaseState, ttl_ms: u64, keys: &[Bytes]) -> bool {
-    reported.ttl_ms == ttl_ms
-        && reported.remaining_ms <= ttl_ms
-        && reported.key_count == keys.len() as u64
-        && reported.keys == keys
+/// Returns an outcome in the form of the model, which does not know how many expired idempotency keys the store still counts.
+fn modelled(outcome: &Result<Answer, Failure>) -> Outcome {
+    match outcome.clone().map_err(|failure| failure.code)? {
+        Answer::Auth(answer) => Ok(Answer::Auth(match ExtensionAnswer::of(answer) {
+            Ok(ExtensionAnswer::Holdings(Holdings::Forgotten { has_more, .. })) => {
+                Box::new(ExtensionAnswer::Holdings(Holdings::Forgotten { keys: 0, has_more }).into())
+            }
+            Ok(other) => Box::new(other.into()),
+            Err(answer) => answer,
+        })),
+        answer => Ok(answer),
+    }
 }
 
 /// Returns whether an error code comes from the state machine, and not from a node that could not ask it.

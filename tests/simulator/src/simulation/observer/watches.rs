@@ -68,6 +68,8 @@ impl Observer {
     /// Checks a part that a watcher received.
     pub(crate) fn watch_received(&mut self, slot: usize, view: &mut WatchView, part: &WatchPart) {
         let is_first = std::mem::replace(&mut view.is_first, false);
+        // A watch of a future revision is confirmed with the one before that.
+        let is_news = view.next != Some(part.through.0 + 1);
         let reported = match part.kind {
             PartKind::Snapshot | PartKind::SnapshotEnd => self.snapshot_received(view, part),
             PartKind::Progress if is_first && view.next.is_none() => {
@@ -85,7 +87,7 @@ impl Observer {
                 self.changes_received(view, part, is_first)
             }
         };
-        let is_ahead = part.through.0 > self.model.revision();
+        let is_ahead = is_news && part.through.0 > self.model.revision();
         let reported = match is_ahead {
             true => Err(format!("committed is {}", self.model.revision())),
             false => reported,

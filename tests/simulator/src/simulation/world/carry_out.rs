@@ -60,7 +60,7 @@ impl World {
         self.check_refusals(id, &outputs);
         self.check_queues(id, &outputs);
         self.check_patience(id, &outputs);
-        self.keep_connections(id, &outputs);
+        self.keep_connections(id);
         for output in outputs.drain(..) {
             if self.is_killed_here(id) {
                 break;

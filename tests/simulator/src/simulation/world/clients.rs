@@ -13,9 +13,10 @@ use super::connections::Connection;
 use super::machine::Waiting;
 use super::wire::answer_words;
 use super::{Attempt, Happening, Micros, World};
+use crate::simulation::arguments::Arguments;
 use crate::simulation::observer::Invocation;
 use crate::simulation::plan::{Plan, WorkloadPlan};
-use crate::simulation::random::{Stream, chance_ppm, exponential, stream};
+use crate::simulation::random::{Stream, chance_ppm, exponential, log_uniform, stream};
 use crate::simulation::schedule::Asked;
 use crate::simulation::trace::Traced;
 use raftkv_linearizability::{Action as Recorded, ClientId, Moment, OperationId, Outcome, Recorder};
@@ -67,6 +68,8 @@ pub(super) struct Ongoing {
     pub(super) via: usize,
     /// The machine that has got the current attempt.
     to: usize,
+    /// Whether the client tells that machine when it gives up.
+    cancels: bool,
     recorded: Option<OperationId>,
 }
 
@@ -85,6 +88,7 @@ pub(super) struct Clients {
     clients: Vec<Client>,
     pub(super) rng: Rng,
     plan: WorkloadPlan,
+    pub(super) arguments: Arguments,
     lost_ppm: u32,
     delay_us: u64,
     attempts: u64,
@@ -120,6 +124,7 @@ impl Clients {
             clients: (0..load.clients).map(client).chain(last).collect(),
             rng: stream(plan.seed, Stream::ClientLink, 0),
             plan: plan.workload.clone(),
+            arguments: Arguments::of(plan),
             lost_ppm: plan.network.client_lost_ppm,
             delay_us: plan.network.delay_us + plan.network.jitter_us,
             attempts: 0,
@@ -226,6 +231,13 @@ impl Clients {
         }
     }
 
+    /// Draws the time after which a client gives up an attempt before its deadline; `None`: it waits.
+    fn draw_impatience(&mut self, client: usize) -> Option<Micros> {
+        let is_impatient =
+            client < self.plan.clients && self.plan.mix.varies(&mut self.rng, "impatient clients");
+        is_impatient.then(|| log_uniform(&mut self.rng, 1_000, self.plan.timeout_us))
+    }
+
     pub(super) fn is_idle(&self, client: usize) -> bool {
         self.clients[client].ongoing.is_none() && self.clients[client].waiting.is_empty()
     }
@@ -260,7 +272,10 @@ impl World {
             asked,
             Asked::PutTtl { .. } | Asked::GetTtl | Asked::PutOverTtl | Asked::DeleteTtl
         );
-        let key = Bytes::from(format!("{}{key}", if expires { "ttl" } else { "key" }));
+        let key = self
+            .clients
+            .arguments
+            .key(if expires { "ttl" } else { "key" }, key);
         let condition = match asked {
             Asked::PutAbsent => Condition::Absent,
             Asked::PutIf | Asked::DeleteIf => match this.seen.get(&key) {
@@ -305,6 +320,7 @@ impl World {
             attempts: 0,
             via,
             to: via,
+            cancels: false,
             recorded,
         });
         self.attempt(client);
@@ -315,7 +331,7 @@ impl World {
         let action = match invocation.asked {
             Asked::Get | Asked::LeaseGet => Recorded::Get,
             Asked::Put | Asked::PutIf | Asked::PutAbsent => {
-                let value = attempt.value(self.clients.plan.value_bytes);
+                let value = self.clients.arguments.value(attempt);
                 Recorded::Put { value, condition }
             }
             Asked::Delete | Asked::DeleteIf => Recorded::Delete { condition },
@@ -345,7 +361,8 @@ impl World {
 
     /// Sends the current attempt of the ongoing operation.
     fn attempt(&mut self, client: usize) {
-        let timeout_us = self.clients.timeout_us(client);
+        let early_us = self.clients.draw_impatience(client);
+        let timeout_us = early_us.unwrap_or(self.clients.timeout_us(client));
         let turn_to = &self.clients.turn_to;
         let this = &mut self.clients.clients[client];
         let Some(ongoing) = &mut this.ongoing else {
@@ -354,7 +371,7 @@ impl World {
         ongoing.attempts += 1;
         let next = turn_to[(ongoing.via + ongoing.attempts as usize) % turn_to.len()];
         let to = this.connection.map_or(next, |connection| connection.address);
-        ongoing.to = to;
+        (ongoing.to, ongoing.cancels) = (to, early_us.is_some() || this.connection.is_some());
         let attempt = ongoing.attempt;
         let words = [client as u64, attempt.0];
         self.trace.note(self.now, None, Traced::Invoke, words, || {
@@ -407,7 +424,7 @@ impl World {
             return Some(Request::Range(listing.request.clone()));
         }
         let condition = *condition;
-        let value = attempt.value(self.clients.plan.value_bytes);
+        let value = self.clients.arguments.value(attempt);
         let command = match *asked {
             Asked::Get | Asked::GetTtl => {
                 return Some(Request::Get {
@@ -590,10 +607,8 @@ impl World {
 
     pub(super) fn client_times_out(&mut self, client: usize, attempt: Attempt) {
         let ongoing = self.clients.clients[client].ongoing.as_ref();
-        if let Some(&Ongoing { to, .. }) = ongoing.filter(|ongoing| ongoing.attempt == attempt) {
-            if self.clients.connection(client).is_some()
-                && let Some(at) = self.clients.arrival(self.now)
-            {
+        if let Some(&Ongoing { to, cancels, .. }) = ongoing.filter(|ongoing| ongoing.attempt == attempt) {
+            if cancels && let Some(at) = self.clients.arrival(self.now) {
                 self.queue.push(at, Happening::Cancel { to, client, attempt });
             }
             let words = [client as u64, attempt.0];

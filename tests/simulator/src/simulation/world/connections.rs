@@ -6,14 +6,12 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use raftkv_core::internal::{Gate, Handshake, Input, Output};
-use raftkv_core::replica::Token;
+use raftkv_core::internal::{Gate, Handshake, Output};
 use raftkv_protocol::ErrorCode;
 use raftkv_raft::simulation::mark;
 
 use super::machine::Waiting;
-use super::{Attempt, ProcessId, World};
+use super::{ProcessId, World};
 
 /// Time without a leader after which a node that has never caught up accepts connections.
 const LONGEST_START: Duration = Duration::from_secs(60);
@@ -26,8 +24,6 @@ pub(super) struct Connection {
     has_other_addresses: bool,
     /// The process at the other end.
     open: Option<ProcessId>,
-    /// The last attempt that a node has forwarded to its leader.
-    forwarded: Option<Attempt>,
 }
 
 impl Connection {
@@ -36,7 +32,6 @@ impl Connection {
             address,
             has_other_addresses,
             open: None,
-            forwarded: None,
         }
     }
 
@@ -48,16 +43,6 @@ impl Connection {
             self.address = *next.unwrap_or(&addresses[0]);
         }
     }
-}
-
-/// A call that its client has cancelled, and that its node has yet to answer.
-#[derive(Debug)]
-pub(super) struct Cancelled {
-    token: Token,
-    /// The value of a put that has never left for a leader.
-    value: Option<Bytes>,
-    /// The last entry of the node's log at that time.
-    last_index: u64,
 }
 
 impl World {
@@ -91,8 +76,8 @@ impl World {
         true
     }
 
-    /// Ends the connections that a poll has sent away, and checks that it has passed on no cancelled write.
-    pub(super) fn keep_connections(&mut self, id: ProcessId, outputs: &[Output]) {
+    /// Ends the connections that a poll has sent away.
+    pub(super) fn keep_connections(&mut self, id: ProcessId) {
         let Some(process) = self.machines[id.slot].process_of(id.life) else {
             return;
         };
@@ -107,22 +92,6 @@ impl World {
                 connection.end(addresses);
             }
         }
-        for output in outputs {
-            if let Some(write) = process.cancelled.iter().find(|write| write.is_in(output)) {
-                let what = format!("passes on {:?} after its client has cancelled it", write.token);
-                self.observer.violate("R161", Some(id.slot), what);
-            }
-            if let Output::Forward { token, .. } = output
-                && let Some(Waiting::Client { client, attempt }) = process.waiting.get(token)
-                && let Some(connection) = self.clients.connection(*client)
-            {
-                connection.forwarded = connection.forwarded.max(Some(*attempt));
-            }
-        }
-        let waiting = &process.waiting;
-        process
-            .cancelled
-            .retain(|write| waiting.contains_key(&write.token));
     }
 
     /// Checks that a node which merely lacks a leader refuses no patient call.
@@ -144,43 +113,6 @@ impl World {
                 let what = format!("refuses a patient call before its deadline: {failure}");
                 self.observer.violate("R160", Some(id.slot), what);
             }
-        }
-    }
-
-    /// Tells a node that a client has given up a call. A read needs no such care, and simply runs out.
-    pub(super) fn cancel(&mut self, to: usize, client: usize, attempt: Attempt) {
-        let value = attempt.value(self.scenario.plan.workload.value_bytes);
-        let forwarded = self.clients.connection(client).and_then(|one| one.forwarded);
-        let Some(id) = self.machines[to].process_id() else {
-            return;
-        };
-        let Some(process) = self.machines[to].process_of(id.life) else {
-            return;
-        };
-        let mut pending = process.waiting.iter();
-        let Some((&token, _)) = pending.find(|(_, one)| **one == Waiting::Client { client, attempt }) else {
-            return;
-        };
-        mark("gate: a client cancelled a pending call");
-        process.cancelled.push(Cancelled {
-            token,
-            value: (forwarded < Some(attempt)).then_some(value),
-            last_index: process.node.raft().map_or(0, |raft| raft.last().index.get()),
-        });
-        self.handle(id, Input::Cancelled([token].into()));
-    }
-}
-
-impl Cancelled {
-    /// Returns whether an output takes this write to a leader, or into the log.
-    fn is_in(&self, output: &Output) -> bool {
-        match (output, &self.value) {
-            (Output::Forward { token, .. }, _) => *token == self.token,
-            (Output::Write(write), Some(value)) => write.entries.iter().any(|entry| {
-                let mut parts = entry.payload.windows(value.len());
-                entry.id.index.get() > self.last_index && parts.any(|part| part == value)
-            }),
-            _ => false,
         }
     }
 }

@@ -19,7 +19,6 @@ use raftkv_protocol::{Address, Introduction, Limits, Member, NodeId, NodeName, R
 use raftkv_raft::{Index, Install, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
-use super::connections::Cancelled;
 use super::copies::Provenance;
 use super::damage::{Damage, RepairStep};
 use super::hangs::Hang;
@@ -102,7 +101,6 @@ pub(super) struct Process {
     pub(super) waiting: BTreeMap<Token, Waiting>,
     /// Forwarded requests without a result yet.
     pub(super) forwards: BTreeSet<Token>,
-    pub(super) cancelled: Vec<Cancelled>,
     pub(super) next_token: u64,
     /// First token that must be refused, because the node knows that its state is damaged.
     pub(super) refuses_from: Option<u64>,
@@ -152,7 +150,6 @@ impl Process {
             overdue_polls: 0,
             waiting: BTreeMap::new(),
             forwards: BTreeSet::new(),
-            cancelled: Vec::new(),
             next_token: 1,
             refuses_from: None,
             repair_steps: VecDeque::new(),
@@ -460,7 +457,7 @@ pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> Nod
         raft: plan.raft.config(slot),
         limits: Limits::default(),
         max_pending_requests: plan.max_pending_requests,
-        page_readers: 4,
+        page_readers: plan.store.page_readers.unwrap_or(4),
         store: plan.store.config(),
         retention: plan.store.retention(),
         scrub: plan.scrub.config(),

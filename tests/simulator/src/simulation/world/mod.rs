@@ -84,7 +84,7 @@ pub(crate) mod scripted;
 mod settle;
 mod snapshots;
 mod standing;
-mod starts;
+pub(crate) mod starts;
 mod storage;
 mod store;
 mod strikes;
@@ -523,7 +523,9 @@ impl World {
             Happening::Forwarded(request) => self.forward_arrives(*request),
             Happening::ForwardEnds { at, token, outcome } => self.forward_ends(at, token, *outcome),
             Happening::Request { to, client, attempt } => self.request_arrives(to, client, attempt),
-            Happening::Cancel { to, client, attempt } => self.cancel(to, client, attempt),
+            Happening::Cancel { to, client, attempt } => {
+                self.cancel(to, machine::Waiting::Client { client, attempt })
+            }
             Happening::Reply {
                 client,
                 attempt,

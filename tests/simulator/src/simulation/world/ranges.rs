@@ -1,36 +1,78 @@
 //! Clients that list ranges page by page, each page at any node, and read earlier revisions.
 
 use bytes::Bytes;
+use fastrand::Rng;
 use raftkv_protocol::{
     At, Consistency, ErrorCode, Failure, KeySpan, Order, RangePage, RangeRequest, Revision, Shape,
 };
 
 use super::{Happening, World};
+use crate::simulation::arguments::revision_near;
+use crate::simulation::mix::Mix;
 use crate::simulation::observer::Listing;
-use crate::simulation::random::exponential;
+use crate::simulation::random::{exponential, log_uniform};
 use crate::simulation::schedule::Asked;
 
 /// Mean time between two pages. Flushes and trims happen in between.
 const PAGE_PAUSE_US: u64 = 100_000;
 
+/// Draws what the pages of a listing contain, and their size.
+fn draw_options(rng: &mut Rng, mix: Mix, asked: Asked, span: KeySpan) -> RangeRequest {
+    let shape = match (asked, rng.u32(..4)) {
+        (Asked::ListCount, _) => Shape::CountOnly,
+        (_, 0) => Shape::KeysOnly,
+        (_, 1) if mix.varies(rng, "counts of any state") => Shape::CountOnly,
+        _ => Shape::Records,
+    };
+    let order = match rng.bool() {
+        true => Order::Ascending,
+        false => Order::Descending,
+    };
+    let mut request = RangeRequest {
+        order,
+        shape,
+        limit: rng.bool().then(|| rng.u32(1..8)),
+        max_bytes: [0, 300, 1000, u32::MAX][rng.usize(..4)],
+        ..RangeRequest::new(span)
+    };
+    if mix.varies(rng, "sizes of pages") {
+        request.limit = rng.bool().then(|| log_uniform(rng, 1, 200) as u32);
+        request.max_bytes = log_uniform(rng, 60, 60_000) as u32;
+    }
+    match shape {
+        Shape::KeysOnly if mix.varies(rng, "sums of folders") => request.usage_below = Some(rng.u32(..6)),
+        _ => request.with_lifetimes = mix.varies(rng, "listings with lifetimes"),
+    }
+    request
+}
+
 impl World {
     /// Returns the listing of an operation, or `None` if it is no listing.
     pub(super) fn draw_listing(&mut self, asked: Asked, key: &Bytes, floor: u64) -> Option<Listing> {
-        let rng = &mut self.clients.rng;
-        // A revision slightly above the latest one shown may or may not exist.
-        let past = |permille: u16| At::Revision(Revision((floor * u64::from(permille) / 1000).max(1)));
+        let (rng, arguments) = (&mut self.clients.rng, self.clients.arguments);
+        let mix = arguments.mix;
         let (consistency, at) = match asked {
             Asked::List | Asked::ListCount => (Consistency::Linearizable, At::Latest),
             Asked::LeaseList => (Consistency::LeaderLease, At::Latest),
             Asked::StaleList => (Consistency::Stale, At::Latest),
+            Asked::RecentGet { within_ms } if mix.varies(rng, "recent listings") => {
+                let max_staleness_ms = within_ms;
+                (Consistency::StaleWithin { max_staleness_ms }, At::Latest)
+            }
             Asked::ListPast { permille } | Asked::GetPast { permille } => {
-                (Consistency::Linearizable, past(permille))
+                let revision = match mix.varies(rng, "recent revisions") {
+                    true => revision_near(rng, floor),
+                    // A revision slightly above the latest one shown may or may not exist.
+                    false => Revision((floor * u64::from(permille) / 1000).max(1)),
+                };
+                (Consistency::Linearizable, At::Revision(revision))
             }
             Asked::ListAgo { ago_ms } => (Consistency::Linearizable, At::Ago { ago_ms }),
             _ => return None,
         };
         let span = match (asked, rng.u32(..4)) {
             (Asked::GetPast { .. }, _) => KeySpan::one(key),
+            _ if mix.varies(rng, "ranges of listings") => arguments.span(rng),
             (_, 0) => KeySpan::prefix(b"key"),
             (_, 1) => KeySpan {
                 from: key.clone(),
@@ -38,23 +80,10 @@ impl World {
             },
             _ => KeySpan::all(),
         };
-        let shape = match (asked, rng.u32(..4)) {
-            (Asked::ListCount, _) => Shape::CountOnly,
-            (_, 0) => Shape::KeysOnly,
-            _ => Shape::Records,
-        };
-        let order = match rng.bool() {
-            true => Order::Ascending,
-            false => Order::Descending,
-        };
         let request = RangeRequest {
-            order,
-            shape,
             at,
             consistency,
-            limit: rng.bool().then(|| rng.u32(1..8)),
-            max_bytes: [0, 300, 1000, u32::MAX][rng.usize(..4)],
-            ..RangeRequest::new(span)
+            ..draw_options(rng, mix, asked, span)
         };
         Some(Listing { request, of: None })
     }
@@ -75,7 +104,11 @@ impl World {
             listing.request.cursor = Some(cursor.clone());
         }
         (ongoing.attempt, ongoing.attempts, ongoing.via) = (next, 0, via);
-        let pause = exponential(&mut self.clients.rng, PAGE_PAUSE_US);
+        let mean_us = match self.clients.arguments.mix.has("quick readers", 2) {
+            true => PAGE_PAUSE_US / 50,
+            false => PAGE_PAUSE_US,
+        };
+        let pause = exponential(&mut self.clients.rng, mean_us);
         let again = Happening::ClientRetry {
             client,
             attempt: next,

@@ -15,7 +15,7 @@ use crate::simulation::trace::Traced;
 pub(super) const START_AGAIN_US: Micros = 500_000;
 
 /// Wall-clock time at the start of the world, in microseconds since 1970.
-pub(super) const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
+pub(crate) const WORLD_BEGINS_US: u64 = 1_767_225_600_000_000;
 
 /// Size of the parts of a snapshot in a script, whose states are tiny.
 const SCRIPTED_PART_BYTES: usize = 200;
@@ -170,6 +170,7 @@ impl World {
         let plan = &self.scenario.plan;
         let settings = ReplicaSettings {
             memory_defaults: plan.store.memory_defaults(),
+            history_defaults: plan.store.history_defaults(),
             urls,
             ..node_config(plan, &self.machines, slot).into()
         };

@@ -157,6 +157,11 @@ impl World {
             1 => Some(Request::Status),
             _ => self.admit_read(id, number),
         };
+        let lull = self.scenario.plan.workload.lull;
+        let is_write = matches!(request, Some(Request::Write(_)));
+        if is_write && lull.is_some_and(|lull| lull.silences(self.now, is_write)) {
+            return;
+        }
         // A tenant can send an equal change, so all copies are counted.
         if let Some(Request::Write(command)) = &request {
             let proposal = ProposalId::of(command.encoded(), &Stamp::default());

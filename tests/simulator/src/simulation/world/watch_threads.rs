@@ -9,14 +9,23 @@ use raftkv_core::store::history::EventBlock;
 use raftkv_core::store::{MemoryView, State, Store};
 use raftkv_core::watch::{
     Begin, ConnectionId, Effect, Hub, HubSettings, Output, PageWanted, Reader, Start, WatchId, Window,
+    shared_charge,
 };
-use raftkv_protocol::{Answer, Failure, Header, Response, Revision, WatchControl, WatchStart};
+use raftkv_protocol::{
+    Answer, Failure, Header, PartKind, Response, Revision, WatchControl, WatchPart, WatchStart,
+};
 
 use super::machine::Waiting;
 use super::watchers::{Received, WatchName, WatchStep};
 use super::{Happening, Micros, ProcessId, World};
 use crate::simulation::random::exponential;
 use crate::simulation::trace::Traced;
+
+/// The credit of a watch that only the queue of its connection limits, as in the etcd API.
+pub(super) const UNLIMITED_CREDIT: u32 = u32::MAX;
+
+/// Number of watchers on one connection, in the runs in which they share it.
+const SHARING: usize = 4;
 
 /// Order to the thread.
 pub(super) enum Order {
@@ -34,6 +43,8 @@ pub(super) enum Order {
     MemtableFlushed(WatchName, u64),
     /// The connection of the watcher broke.
     Closed(WatchName),
+    /// The watcher asks how far all watches of its connection are.
+    Progress(WatchName),
     Hurry(Revision),
     EndAll(Failure),
     /// A snapshot of this revision replaced the store.
@@ -44,6 +55,8 @@ pub(super) enum Order {
 enum Reading {
     Window(Window),
     Page(PageWanted),
+    /// Whatever the hub needs next, in the short steps that the server takes.
+    Step,
 }
 
 /// Watch thread of one process.
@@ -53,6 +66,10 @@ pub(super) struct WatchThread {
     is_taking: bool,
     /// Read in progress.
     reading: Option<Reading>,
+    /// Whether the last [`Reading::Step`] has found nothing to read, and no order has come since.
+    is_caught_up: bool,
+    /// Size of the parts in the queues of shared connections; `None`: each watch has a connection of its own.
+    shared_bytes: Option<u64>,
     states: BTreeMap<WatchId, State<TwinView>>,
     names: BTreeMap<WatchId, WatchName>,
     by_name: BTreeMap<WatchName, WatchId>,
@@ -71,6 +88,8 @@ impl WatchThread {
             orders: VecDeque::new(),
             is_taking: false,
             reading: None,
+            is_caught_up: true,
+            shared_bytes: None,
             states: BTreeMap::new(),
             names: BTreeMap::new(),
             by_name: BTreeMap::new(),
@@ -136,6 +155,9 @@ impl World {
             return;
         };
         process.watches.watching += 1;
+        if self.scenario.plan.watches.shared_bytes.is_some() {
+            process.watches.shared_bytes.get_or_insert(0);
+        }
         // The previous records of some events come from memory, those of others from history.
         let is_wanted = header.revision.0.is_multiple_of(2);
         process.node.handle(local, Input::KeepReplaced(is_wanted));
@@ -149,7 +171,7 @@ impl World {
             request,
             start,
             head: header.revision,
-            connection: connection(name),
+            connection: process.watches.connection_of(name),
         });
         let order = Order::Begin {
             begin,
@@ -172,7 +194,7 @@ impl World {
         };
         let reader = Reader::new(process.history.clone(), base);
         let thread = &mut process.watches;
-        thread.is_taking = false;
+        (thread.is_taking, thread.is_caught_up) = (false, false);
         let head = thread.head;
         let (mut out, mut failed) = (Output::new(), None);
         for _ in 0..at_once {
@@ -214,10 +236,8 @@ impl World {
             let header = thread.header;
             match effect {
                 Effect::Send { to, part, charged } => {
-                    let names: Vec<WatchName> =
-                        to.iter().filter_map(|id| thread.names.get(id).copied()).collect();
                     let Some(header) = header else { continue };
-                    for name in names {
+                    for (name, charged) in thread.receivers(&to, charged) {
                         let outcome = Ok(Answer::Watch(part.clone()));
                         self.tell_watcher(id, name, Response { header, outcome }, charged);
                     }
@@ -248,9 +268,15 @@ impl World {
             return;
         };
         let thread = &mut process.watches;
+        thread.hub.set_held_bytes(thread.shared_bytes.unwrap_or(0));
         if thread.reading.is_none() {
-            let window = thread.hub.next_window().map(Reading::Window);
-            thread.reading = window.or_else(|| thread.hub.next_page().map(Reading::Page));
+            thread.reading = match self.scenario.plan.watches.max_reads {
+                Some(_) => (!thread.is_caught_up && !thread.hub.is_empty()).then_some(Reading::Step),
+                None => {
+                    let window = thread.hub.next_window().map(Reading::Window);
+                    window.or_else(|| thread.hub.next_page().map(Reading::Page))
+                }
+            };
             if thread.reading.is_some() {
                 let takes = 20 + exponential(&mut self.watchers.rng, read_us);
                 let at = self.now.max(stalled_until) + takes;
@@ -282,13 +308,12 @@ impl World {
                 let records = reader.now();
                 thread.hub.window_read(now, read, &records, &mut out)
             }),
-            Some(Reading::Page(wanted)) => match thread.states.get(&wanted.watch) {
-                Some(state) => state.watch_page(&wanted).map(|page| {
-                    thread.hub.page_read(now, wanted.watch, page, &mut out);
-                }),
-                // The watch ended while its page was read.
-                None => Ok(()),
-            },
+            Some(Reading::Page(wanted)) => thread.read_page(now, &wanted, &mut out),
+            Some(Reading::Step) => thread.hub.catch_up(now, &reader, &mut out).and_then(|has_read| {
+                let wanted = thread.hub.next_page();
+                thread.is_caught_up = !has_read && wanted.is_none();
+                wanted.map_or(Ok(()), |wanted| thread.read_page(now, &wanted, &mut out))
+            }),
             None => Ok(()),
         };
         if self.survives(id, done).is_some() {
@@ -305,7 +330,7 @@ impl World {
         if process.watches.tick_at.is_none_or(|at| at > self.now) {
             return;
         }
-        process.watches.tick_at = None;
+        (process.watches.tick_at, process.watches.is_caught_up) = (None, false);
         let mut out = Output::new();
         process.watches.hub.tick(now, &mut out);
         self.watch_effects(id, out);
@@ -334,6 +359,46 @@ impl World {
 }
 
 impl WatchThread {
+    fn connection_of(&self, name: WatchName) -> ConnectionId {
+        match self.shared_bytes {
+            Some(_) => ConnectionId((name.watcher / SHARING) as u64),
+            None => connection(name),
+        }
+    }
+
+    /// Returns the receivers of a part, each with the size that it takes in the queue. A connection holds a part only once.
+    fn receivers(&mut self, to: &[WatchId], charged: u64) -> Vec<(WatchName, u64)> {
+        let names = Vec::from_iter(to.iter().filter_map(|id| self.names.get(id).copied()));
+        let charge = |name: &WatchName| {
+            let mut sharing = names
+                .iter()
+                .filter(|other| self.connection_of(**other) == self.connection_of(*name));
+            match sharing.next() == Some(name) {
+                true => (*name, shared_charge(charged, 1 + sharing.count())),
+                false => (*name, 0),
+            }
+        };
+        let receivers = Vec::from_iter(names.iter().map(charge));
+        if let Some(bytes) = &mut self.shared_bytes {
+            *bytes += receivers.iter().map(|(_, charged)| charged).sum::<u64>();
+        }
+        receivers
+    }
+
+    fn read_page(
+        &mut self,
+        now: raftkv_raft::Time,
+        wanted: &PageWanted,
+        out: &mut Output,
+    ) -> Result<(), raftkv_core::store::StoreError> {
+        // The watch can have ended while its page was read.
+        if let Some(state) = self.states.get(&wanted.watch) {
+            self.hub
+                .page_read(now, wanted.watch, state.watch_page(wanted)?, out);
+        }
+        Ok(())
+    }
+
     fn take<D: raftkv_core::disk::Disk, B: Base>(
         &mut self,
         now: raftkv_raft::Time,
@@ -357,6 +422,12 @@ impl WatchThread {
                 if is_patient {
                     self.hub.make_patient(watch);
                 }
+                if begin.request.credit_bytes == UNLIMITED_CREDIT {
+                    self.hub.limit_by_queue_only(watch);
+                }
+                if self.shared_bytes.is_some() {
+                    self.hub.share_parts(watch);
+                }
                 self.names.insert(watch, name);
                 self.by_name.insert(name, watch);
                 if let Some((pinned, view)) = snapshot {
@@ -379,8 +450,30 @@ impl WatchThread {
                     }
                 }
             }
-            Order::MemtableFlushed(name, bytes) => self.hub.written(connection(name), bytes),
-            Order::Closed(name) => self.hub.closed(connection(name), out),
+            Order::MemtableFlushed(name, bytes) => {
+                self.shared_bytes = self.shared_bytes.map(|shared| shared - bytes);
+                self.hub.written(self.connection_of(name), bytes);
+            }
+            Order::Closed(name) if self.shared_bytes.is_some() => {
+                return self.take(now, Order::Control(name, WatchControl::Cancel), reader, out);
+            }
+            Order::Closed(name) => self.hub.closed(self.connection_of(name), out),
+            Order::Progress(name) => {
+                let connection = self.connection_of(name);
+                let watches = self
+                    .by_name
+                    .iter()
+                    .filter(|(other, _)| self.connection_of(**other) == connection);
+                out.extend(self.hub.progress_of(connection).map(|through| Effect::Send {
+                    to: watches.map(|(_, watch)| *watch).collect(),
+                    part: WatchPart {
+                        kind: PartKind::Progress,
+                        through,
+                        events: Vec::new(),
+                    },
+                    charged: 0,
+                }));
+            }
             Order::Hurry(revision) => self.hub.end_snapshots_before(revision, out),
             Order::EndAll(failure) => self.hub.send_away(&failure, out),
             Order::Replaced(revision) => self.hub.jump(revision),

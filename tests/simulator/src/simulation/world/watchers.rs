@@ -7,8 +7,9 @@ use raftkv_protocol::{
 };
 
 use super::machine::Waiting;
-use super::watch_threads::Order;
+use super::watch_threads::{Order, UNLIMITED_CREDIT};
 use super::{Happening, Micros, ProcessId, World};
+use crate::simulation::arguments::{Arguments, revision_near};
 use crate::simulation::observer::WatchView;
 use crate::simulation::plan::Plan;
 use crate::simulation::random::{Stream, chance_ppm, exponential, log_uniform, stream};
@@ -105,8 +106,16 @@ impl Watchers {
     pub(super) fn new(plan: &Plan) -> Watchers {
         let watcher = |number: usize| {
             let mut rng = stream(plan.seed, Stream::Watch, 1 + number as u64);
+            // Equal watches form a group, which gets each part together.
+            let wish = match plan.workload.mix.has("equal watches", 3) {
+                true => draw_wish(
+                    plan,
+                    &mut stream(plan.seed, Stream::Variety, 2 + number as u64 % 2),
+                ),
+                false => draw_wish(plan, &mut rng),
+            };
             Watcher {
-                view: WatchView::new(draw_wish(plan, &mut rng)),
+                view: WatchView::new(wish),
                 attempt: 0,
                 only_address: (plan.workload.holds_connections && number.is_multiple_of(2))
                     .then_some(number / 2 % plan.nodes),
@@ -151,16 +160,15 @@ impl Watchers {
 }
 
 fn draw_wish(plan: &Plan, rng: &mut Rng) -> WatchRequest {
-    let key = format!("key{}", rng.u8(..plan.workload.keys));
+    let (arguments, mix) = (Arguments::of(plan), plan.workload.mix);
+    let key = arguments.key("key", rng.u8(..plan.workload.keys));
     let span = match rng.u8(..6) {
+        _ if mix.varies(rng, "ranges of watches") => arguments.span(rng),
         0 | 1 => KeySpan::all(),
-        2 => KeySpan::one(key.as_bytes()),
+        2 => KeySpan::one(&key),
         3 => KeySpan::prefix(b"ttl"),
-        4 => KeySpan::prefix(key.as_bytes()),
-        _ => KeySpan {
-            from: key.into(),
-            to: None,
-        },
+        4 => KeySpan::prefix(&key),
+        _ => KeySpan { from: key, to: None },
     };
     WatchRequest {
         previous: [Previous::Unwanted, Previous::Wanted][rng.usize(..2)],
@@ -177,7 +185,10 @@ fn draw_wish(plan: &Plan, rng: &mut Rng) -> WatchRequest {
             WhenSlow::Drop,
         ][rng.usize(..4)],
         progress_ms: Some(rng.u32(100..1500)),
-        credit_bytes: log_uniform(rng, 1, plan.watches.credit_bytes.into()) as u32,
+        credit_bytes: match mix.varies(rng, "watches without credit") {
+            true => UNLIMITED_CREDIT,
+            false => log_uniform(rng, 1, plan.watches.credit_bytes.into()) as u32,
+        },
         ..WatchRequest::new(span)
     }
 }
@@ -223,6 +234,13 @@ impl World {
         watcher.attempt += 1;
         watcher.at = None;
         watcher.last_heard = self.now;
+        let (plan, rng) = (&self.scenario.plan, &mut watcher.rng);
+        if plan.workload.mix.varies(rng, "new watches") {
+            watcher.view = WatchView::new(draw_wish(plan, rng));
+        }
+        if watcher.view.next.is_none() && plan.workload.mix.varies(rng, "watches from any revision") {
+            watcher.view.next = Some(revision_near(rng, floor + 2).0);
+        }
         // Without a leader, a patient watch begins at the present of its node.
         watcher
             .view
@@ -258,9 +276,10 @@ impl World {
         let delay = self.watch_delay();
         let lost_ppm = self.scenario.plan.network.client_lost_ppm;
         let Some(watcher) = self.watchers.of(name) else {
-            return;
+            return self.part_dropped(name, &received);
         };
         if chance_ppm(&mut watcher.rng, lost_ppm) {
+            self.part_dropped(name, &received);
             self.watcher_pauses(name);
             self.order(id, Order::Closed(name));
             return;
@@ -273,7 +292,17 @@ impl World {
         );
     }
 
+    /// Handles a part that reaches no watcher. It leaves the queue of a connection that other watches go on using.
+    fn part_dropped(&mut self, name: WatchName, received: &Received) {
+        if self.scenario.plan.watches.shared_bytes.is_some() {
+            self.order(received.by, Order::MemtableFlushed(name, received.charged));
+        }
+    }
+
     fn watcher_received(&mut self, name: WatchName, received: Received) {
+        if self.watchers.of(name).is_none() {
+            return self.part_dropped(name, &received);
+        }
         let Received {
             by,
             response,
@@ -331,6 +360,10 @@ impl World {
         let Some(to) = self.watchers.of(name).and_then(|watcher| watcher.at) else {
             return;
         };
+        let mix = self.scenario.plan.workload.mix;
+        if mix.varies(&mut self.watchers.rng, "requests for progress") {
+            self.order(to, Order::Progress(name));
+        }
         let control = WatchControl::Credit { bytes };
         let arrives = WatchStep::Control(name, to, control);
         self.queue.push(self.now + delay, Happening::Watch(arrives));

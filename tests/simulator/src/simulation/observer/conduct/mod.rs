@@ -9,17 +9,21 @@
 //! leading.rs     the lease of a leader, and its quorum
 //! members.rs     the configuration that a node uses
 //! requests.rs    deadlines, fresh reads, and writes that are applied before their answer
+//! abandoned.rs   writes whose clients have given up
 //! space.rs       full disks
 //! retention.rs   trims of history, and flushes without a cause
+//! trims.rs       the limits that allow such a trim
 //! growth.rs      memtables and entries that pile up
 //! ```
 
+mod abandoned;
 mod growth;
 mod leading;
 mod members;
 mod requests;
 mod retention;
 mod space;
+mod trims;
 mod votes;
 
 use std::collections::BTreeSet;
@@ -38,6 +42,7 @@ pub(crate) struct Conduct {
     votes: votes::Votes,
     leading: leading::Leading,
     requests: requests::Requests,
+    abandoned: abandoned::Abandoned,
     space: space::Space,
     retention: retention::Retention,
     growth: growth::Growth,
@@ -50,6 +55,7 @@ impl Conduct {
             votes: votes::Votes::new(node, now),
             leading: leading::Leading::default(),
             requests: requests::Requests::default(),
+            abandoned: abandoned::Abandoned::default(),
             space: space::Space::default(),
             retention: retention::Retention::new(node, now),
             growth: growth::Growth::default(),
@@ -70,6 +76,7 @@ impl Conduct {
         self.requests.note(now, &input, committed);
         self.retention.note(node, now, &input, &self.space);
         self.growth.note(node, &input);
+        self.abandoned.note(node, &input);
         let offered = self.space.note(node, now, &input);
         let may_overwrite = members::may_overwrite(node, now, &input);
         node.handle(now, input);
@@ -93,7 +100,9 @@ impl Conduct {
         let awake = Some(since).filter(|since| *since <= raft.rest_interval() + raft.heartbeat_interval);
         let without_room = self.space.last_without_room(node, now);
         self.leading.follow_quorum(node, now);
+        self.abandoned.expire(node, now);
         node.poll(now, outputs);
+        self.abandoned.check(node, outputs)?;
         self.votes.check(node, now, outputs, awake.is_some())?;
         self.leading.check(node, now, outputs, awake)?;
         self.retention.check(node, now, outputs, &self.space)?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftkv_core::internal::{Input, Output, Replica};
 use raftkv_core::replica::Token;
 use raftkv_protocol::internal::decode_inner;
-use raftkv_protocol::{Answer, Command, Consistency, MAX_TXN_RANGE_BYTES, Request, Response};
+use raftkv_protocol::{Answer, Command, Consistency, MAX_TXN_RANGE_BYTES, Request, Response, Revision};
 use raftkv_raft::{Index, Time};
 
 use super::{Floor, Verdict};
@@ -37,6 +37,8 @@ pub(super) struct Requests {
     /// The committed index at the polls that have seen it rise, and the time of the last poll.
     committed: VecDeque<(Time, u64)>,
     polled_at: Time,
+    /// The highest revision in an answer.
+    shown: Revision,
 }
 
 impl Requests {
@@ -97,6 +99,9 @@ impl Requests {
         for output in outputs {
             match output {
                 Output::Answer { token, response } => {
+                    if response.outcome.is_ok() {
+                        self.shown = self.shown.max(response.header.revision);
+                    }
                     if let Some(pending) = self.pending.remove(token) {
                         pending.check_answer(node, now, response)?;
                     }
@@ -104,6 +109,16 @@ impl Requests {
                 Output::BeginWatch(begin) => drop(self.pending.remove(&begin.token)),
                 _ => {}
             }
+        }
+        if let Some(start) = node
+            .local_watch_start()
+            .filter(|start| start.revision < self.shown)
+        {
+            let what = format!(
+                "would begin a watch after {}, but has shown {}",
+                start.revision, self.shown
+            );
+            return Err(("I23", what));
         }
         // The last poll counts: after a pause, a read by lease needs one more for its second check (R70).
         let polled_at = std::mem::replace(&mut self.polled_at, now);

@@ -10,6 +10,7 @@ use raftkv_raft::{Entry, EntryKind, RoleName, Time};
 
 use super::Verdict;
 use super::space::Space;
+use super::trims::Trims;
 
 /// Time after which silent voters count as low, if another one is (R104).
 const SILENCE_TOLERATED: Duration = Duration::from_secs(60);
@@ -46,8 +47,7 @@ pub(super) struct Retention {
     /// The last entry of the log at the start. Each file of that log counts as many writes, so its replay can flush often.
     replays_through: u64,
     volume_bytes: u64,
-    /// The events and the bytes of history after the last flush.
-    history: (u64, u64),
+    trims: Trims,
     /// A store, and its memtables without events after its first flush and after its last one.
     empty_memtables: Option<(StoreNumber, usize, usize)>,
     /// The store of the latest flush, if its cluster version lets it drop those.
@@ -71,7 +71,7 @@ impl Retention {
             started_at: now,
             replays_through: node.raft().map_or(0, |raft| raft.last().index.get()),
             volume_bytes: u64::MAX,
-            history: (0, 0),
+            trims: Trims::default(),
             empty_memtables: None,
             drops_empty_history: None,
             is_trim_asked: false,
@@ -83,10 +83,10 @@ impl Retention {
     }
 
     pub(super) fn note(&mut self, node: &Replica, now: Time, input: &Input, space: &Space) {
+        self.trims.note(node, input);
         match input {
             Input::FreeSpace(measurement) => self.volume_bytes = measurement.volume_bytes,
             Input::MemtableFlushed { store, history, .. } => {
-                self.history = (history.events, history.bytes);
                 self.has_lacked_room |= space.may_lack_room(node, now).0;
                 let empty = history
                     .memtables
@@ -125,18 +125,18 @@ impl Retention {
                 self.note_sizes(&write.entries);
             }
             match output {
-                Output::Write(write) if leads.is_some() && !self.may_trim(node, now, space) => {
+                Output::Write(write) => {
                     let is_own =
                         |entry: &&Entry| entry.kind == EntryKind::Command && Some(entry.id.term) == leads;
-                    if write
-                        .entries
-                        .iter()
-                        .filter(is_own)
-                        .any(|entry| is_trim(&entry.payload))
-                    {
-                        let what =
-                            "trims history within its budget, although a majority of the disks is normal";
-                        return Err(("I53", what.to_owned()));
+                    for entry in write.entries.iter().filter(is_own) {
+                        if let Ok(Command::KeepHistoryFrom { oldest }) = decode_command(&entry.payload)
+                            && !self.trims.allows(node, entry, oldest)
+                            && !self.has_other_cause(node, now, space)
+                        {
+                            let what =
+                                "trims history within its budget, although a majority of the disks is normal";
+                            return Err(("I53", what.to_owned()));
+                        }
                     }
                 }
                 Output::FlushMemtable { store, immutable, .. } => {
@@ -149,6 +149,7 @@ impl Retention {
             }
         }
         self.has_lacked_room = space.may_lack_room(node, now).0;
+        self.trims.follow(node, outputs);
         Ok(())
     }
 
@@ -157,14 +158,11 @@ impl Retention {
         self.largest_payload_bytes = sizes.fold(self.largest_payload_bytes, u64::max);
     }
 
-    fn may_trim(&self, node: &Replica, now: Time, space: &Space) -> bool {
-        let ((events, bytes), limits) = (self.history, &node.settings().retention.history);
+    /// Returns whether a client or the disks can have caused a trim.
+    fn has_other_cause(&self, node: &Replica, now: Time, space: &Space) -> bool {
         let (is_majority_low, is_any_low) = space.may_lack_room(node, now);
         self.is_trim_asked
-            || node.settings().history_defaults.revisions.is_some()
-            || limits.max_age_us < u64::MAX
-            || events > limits.max_events
-            || bytes > limits.max_bytes.min(self.volume_bytes / 4)
+            || self.trims.exceeds(self.volume_bytes / 4)
             || is_majority_low
             || self.has_lacked_room
             || is_any_low && now.since(self.started_at) >= SILENCE_TOLERATED

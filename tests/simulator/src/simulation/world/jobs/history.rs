@@ -6,15 +6,14 @@ use raftkv_protocol::{
 };
 
 use super::{Micros, Task};
+use crate::simulation::arguments::{Arguments, PREFIXES, revision_near};
 use crate::simulation::observer::{HistoryListing, Observer};
 use crate::simulation::plan::Plan;
 use crate::simulation::random::log_uniform;
 
-/// Beginnings of the keys that clients, tenants and replays write.
-const PREFIXES: [&str; 4] = ["key", "ttl", "text", "number"];
-
 pub(super) struct HistoryReader {
     keys: u8,
+    arguments: Arguments,
     listing: Option<HistoryListing>,
 }
 
@@ -22,21 +21,21 @@ impl HistoryReader {
     pub(super) fn new(plan: &Plan) -> HistoryReader {
         HistoryReader {
             keys: plan.workload.keys.min(4),
+            arguments: Arguments::of(plan),
             listing: None,
         }
     }
 
     fn draw(&self, observer: &Observer, rng: &mut Rng) -> HistoryRequest {
         let prefix = PREFIXES[rng.usize(..PREFIXES.len())];
-        let key = format!("{prefix}{}", rng.u8(..self.keys));
+        let key = self.arguments.key(prefix, rng.u8(..self.keys));
         let span = match rng.u32(..6) {
-            0 => KeySpan::one(key.as_bytes()),
+            _ if self.arguments.mix.varies(rng, "ranges of history") => self.arguments.span(rng),
+            0 => KeySpan::one(&key),
             1 | 2 => KeySpan::prefix(prefix.as_bytes()),
             _ => KeySpan::all(),
         };
-        // Most revisions are recent enough to be kept. A few do not exist yet.
-        let near =
-            |rng: &mut Rng, revision: u64| (revision + 3).saturating_sub(log_uniform(rng, 1, 300)).max(1);
+        let near = |rng: &mut Rng, revision: u64| revision_near(rng, revision).0;
         let shown = observer.shown_revision();
         let to = (rng.u32(..3) == 0).then(|| near(rng, shown));
         let from = match rng.u32(..8) {
@@ -49,7 +48,7 @@ impl HistoryReader {
             )),
         };
         let subject = match rng.u32(..3) {
-            0 => HistorySubject::Key(key.into()),
+            0 => HistorySubject::Key(key),
             1 => HistorySubject::Changes(span),
             _ => HistorySubject::Diff { span, from },
         };

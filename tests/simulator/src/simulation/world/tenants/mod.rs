@@ -6,47 +6,50 @@
 //! next write, while its copies may still be in transit.
 //!
 //! ```text
-//! commands.rs  commands of the calls
-//! drawing.rs   requests built from the commands
-//! users.rs     changes of users, and guards
+//! commands.rs      commands of the calls
+//! transactions.rs  transactions among them
+//! drawing.rs       requests built from the commands
+//! users.rs         changes of users, and guards
 //! ```
 
 mod commands;
 mod drawing;
+mod transactions;
 pub(super) mod users;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::Bytes;
 use fastrand::Rng;
 use raftkv_protocol::{
-    Answer, ErrorCode, LeaseId, LeaseQuery, Once, Request, Response, SessionId, decode_command,
+    Answer, Command, ErrorCode, LeaseId, Once, Request, Response, SessionId, decode_command,
 };
-use raftkv_raft::Stamp;
 use raftkv_raft::simulation::mark;
 
 use super::clients::Reply;
 use super::machine::Waiting;
 use super::{Attempt, Happening, Micros, World};
+use crate::simulation::mix::Mix;
 use crate::simulation::observer::{Floor, Invocation, ProposalId, is_outcome};
 use crate::simulation::plan::Plan;
-use crate::simulation::random::{Stream, chance_ppm, exponential, stream};
+use crate::simulation::random::{Stream, chance_ppm, exponential, log_uniform, stream};
 use crate::simulation::schedule::Asked;
-use crate::simulation::tenants::{Call, TenantPlan};
+use crate::simulation::tenants::{Call, REMEMBERED, TenantPlan};
 use crate::simulation::trace::Traced;
 
 /// First attempt number of tenants. Other clients use lower ones.
 const FIRST_ATTEMPT: u64 = 1 << 40;
 /// Maximum number of calls in progress per tenant.
 const MOST_ONGOING: usize = 4;
-/// Maximum number of past requests that may be repeated.
-const REMEMBERED: usize = 4;
 /// Maximum number of leases that a tenant keeps.
 const MOST_LEASES: usize = 3;
+/// Number of the latest leases that all tenants know of.
+const KNOWN_LEASES: usize = 8;
 
 /// Identifier of one copy of one call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CallName {
-    tenant: usize,
+    pub(super) tenant: usize,
     call: u64,
     copy: u32,
 }
@@ -62,8 +65,10 @@ pub(super) enum TenantStep {
     },
     /// A tenant receives a reply.
     Hears(CallName, Box<Reply>),
-    /// A call times out.
-    TimesOut(CallName),
+    /// A call to a machine times out.
+    TimesOut { name: CallName, to: usize },
+    /// The machine learns that the tenant has given up the call.
+    Cancels { name: CallName, to: usize },
     /// A tenant retries a call.
     Retries(CallName),
 }
@@ -72,8 +77,8 @@ impl TenantStep {
     /// Returns the machine whose process must run for this event.
     pub(super) fn needs_running(&self) -> Option<usize> {
         match self {
-            TenantStep::Arrives { to, .. } => Some(*to),
-            TenantStep::Hears(..) | TenantStep::TimesOut(_) | TenantStep::Retries(_) => None,
+            TenantStep::Arrives { to, .. } | TenantStep::Cancels { to, .. } => Some(*to),
+            TenantStep::Hears(..) | TenantStep::TimesOut { .. } | TenantStep::Retries(_) => None,
         }
     }
 }
@@ -82,6 +87,7 @@ impl TenantStep {
 #[derive(Clone, Debug)]
 pub(super) struct Sent {
     request: Request,
+    further_keys: Option<Box<[Bytes]>>,
     call: Call,
     attempt: Attempt,
     floor: Floor,
@@ -92,22 +98,15 @@ impl Sent {
         let Request::Write(command) = &self.request else {
             return None;
         };
-        let once = command.once();
-        let stamp = Stamp {
-            session: once.map_or(0, |once| once.session.0),
-            sequence: once.map_or(0, |once| once.sequence),
-            ..Stamp::default()
-        };
-        Some(ProposalId::of(command.encoded(), &stamp))
+        Some(ProposalId::of_request(command))
     }
 
     /// Returns whether the request is safe to send twice.
     fn may_be_repeated(&self) -> bool {
-        match (&self.request, self.call) {
-            (_, Call::Named { .. }) => true,
-            (Request::Write(command), _) => command.once().is_some(),
-            _ => true,
-        }
+        let Request::Write(command) = &self.request else {
+            return true;
+        };
+        command.once().is_some() || matches!(decode_command(command.encoded()), Ok(Command::Once { .. }))
     }
 }
 
@@ -136,7 +135,9 @@ struct Tenant {
 pub(super) struct Tenants {
     tenants: Vec<Tenant>,
     plan: TenantPlan,
-    padding: usize,
+    mix: Mix,
+    /// The latest leases of all tenants. Some have ended.
+    granted: VecDeque<LeaseId>,
     rng: Rng,
     lost_ppm: u32,
     delay_us: u64,
@@ -152,7 +153,8 @@ impl Tenants {
             // The last one is the holder.
             tenants: (0..=plan.tenants.tenants).map(|_| Tenant::default()).collect(),
             plan: plan.tenants.clone(),
-            padding: plan.workload.value_bytes,
+            mix: plan.workload.mix,
+            granted: VecDeque::new(),
             rng: stream(plan.seed, Stream::Tenants, 1),
             lost_ppm: plan.network.client_lost_ppm,
             delay_us: plan.network.delay_us + plan.network.jitter_us,
@@ -167,6 +169,12 @@ impl Tenants {
     pub(super) fn begin_anew(&mut self) {
         self.tenants.fill_with(Tenant::default);
         self.open.clear();
+        self.granted.clear();
+    }
+
+    /// Returns whether a call waits for a leader until its deadline, as those of the etcd API do.
+    pub(super) fn is_patient(&self, name: CallName) -> bool {
+        name.tenant.is_multiple_of(2) && self.mix.has("patient tenants", 3)
     }
 
     /// Ends all losses between tenants and nodes.
@@ -247,12 +255,23 @@ impl World {
             });
         }
         self.send_call(name, sent, to);
-        let until = self.now + self.tenants.plan.timeout_us;
+        let Tenants { mix, rng, plan, .. } = &mut self.tenants;
+        let timeout_us = match mix.varies(rng, "impatient tenants") {
+            true => log_uniform(rng, 1_000, plan.timeout_us),
+            false => plan.timeout_us,
+        };
+        let times_out = TenantStep::TimesOut { name, to };
         self.queue
-            .push(until, Happening::Tenant(TenantStep::TimesOut(name)));
+            .push(self.now + timeout_us, Happening::Tenant(times_out));
     }
 
-    fn send_call(&mut self, name: CallName, sent: Sent, to: usize) {
+    fn send_call(&mut self, name: CallName, mut sent: Sent, to: usize) {
+        // Under an idempotency key, each node draws another id for the new lease or session.
+        if let Request::Write(command) = &mut sent.request
+            && command.has_drawn_id()
+        {
+            command.draw_id(None, self.tenants.rng.u64(..));
+        }
         let words = [name.tenant as u64, name.call << 16 | u64::from(name.copy)];
         self.trace.note(self.now, None, Traced::Invoke, words, || {
             format!("{name:?} via node{}: {sent:?}", to + 1)
@@ -273,12 +292,25 @@ impl World {
             TenantStep::Arrives { name, to, sent } => {
                 let patience_us = self.tenants.plan.timeout_us;
                 let waiting = Waiting::Tenant(name);
-                if self.hand(to, waiting, sent.request, patience_us).is_none() {
+                if self
+                    .hand_with_keys(to, waiting, (sent.request, sent.further_keys), patience_us)
+                    .is_none()
+                {
                     self.tell_tenant(name, Reply::Unreachable);
                 }
             }
             TenantStep::Hears(name, reply) => self.tenant_hears(name, *reply),
-            TenantStep::TimesOut(name) => self.call_unknown(name),
+            TenantStep::TimesOut { name, to } => {
+                if self.tenants.open.contains_key(&name)
+                    && self.tenants.mix.has("tenants cancel their calls", 2)
+                    && let Some(at) = self.tenants.arrival(self.now)
+                {
+                    self.queue
+                        .push(at, Happening::Tenant(TenantStep::Cancels { name, to }));
+                }
+                self.call_unknown(name);
+            }
+            TenantStep::Cancels { name, to } => self.cancel(to, Waiting::Tenant(name)),
             TenantStep::Retries(name) => {
                 if self.is_latest(name) {
                     self.send_next_copy(name.tenant, name.call);
@@ -328,22 +360,27 @@ impl World {
         // A lost report of a founder leaves a new cluster at version 1, where an import must have no effect.
         let needs_raise =
             matches!(&response.outcome, Err(failure) if failure.message.ends_with("cluster-version raise"));
-        match (&sent.request, sent.proposal()) {
-            (_, Some(proposal)) if needs_raise => self.observer.proposal_too_new(proposal),
-            (Request::Write(command), Some(proposal))
-                if matches!(sent.call, Call::Renew | Call::RenewLast) && command.once().is_none() =>
-            {
-                let ids = decode_command(command.encoded())
-                    .expect("it was checked")
-                    .used_leases();
-                self.observer
-                    .renewal_answered(by, (proposal, &ids), sent.floor, response);
+        let (observer, floor) = (&mut self.observer, sent.floor);
+        match (&sent.request, &sent.further_keys) {
+            (Request::Write(command), _) => {
+                let proposal = ProposalId::of_request(command);
+                match decode_command(command.encoded()).expect("it was checked") {
+                    _ if needs_raise => observer.proposal_too_new(proposal),
+                    Command::RenewLeases { ids } if command.once().is_none() => {
+                        observer.renewal_answered(by, (proposal, &ids), floor, response);
+                    }
+                    Command::KeepHistoryFrom { oldest } if response.outcome.is_ok() => {
+                        observer.trim_answered(by, oldest, floor);
+                    }
+                    _ => observer.proposal_answered(by, proposal, floor, response),
+                }
             }
-            (_, Some(proposal)) => self
-                .observer
-                .proposal_answered(by, proposal, sent.floor, response),
-            (Request::Lease(LeaseQuery::One(id)), None) => {
-                self.observer.lease_received(by, *id, sent.floor, response);
+            (request @ (Request::Lease(_) | Request::LeaseKeys { .. }), _) => {
+                observer.leases_received(by, request, floor, response);
+            }
+            (Request::Get { key, consistency }, Some(further)) => {
+                let keys = Vec::from_iter([key].into_iter().chain(further).cloned());
+                observer.several_answered(by, (&keys, *consistency), floor.revision, response);
             }
             (Request::Get { key, .. }, None) => {
                 let invocation = Invocation {
@@ -351,9 +388,9 @@ impl World {
                     key: key.clone(),
                     condition: raftkv_protocol::Condition::Always,
                     listing: None,
-                    floor: sent.floor.revision,
+                    floor: floor.revision,
                 };
-                self.observer.answered(by, &invocation, sent.attempt, response);
+                observer.answered(by, &invocation, sent.attempt, response);
             }
             _ => {}
         }
@@ -371,6 +408,11 @@ impl World {
                 this.leases.push(*id);
                 if this.leases.len() > MOST_LEASES {
                     this.leases.remove(0);
+                }
+                // The end of the holder's lease must depend on its own renewals.
+                if name.tenant < self.tenants.plan.tenants {
+                    self.tenants.granted.push_front(*id);
+                    self.tenants.granted.truncate(KNOWN_LEASES);
                 }
             }
             (Ok(Answer::SessionOpened { session, .. }), _) => {
@@ -445,7 +487,7 @@ impl Tenant {
         if sent.may_be_repeated() {
             self.past.push_back(sent.clone());
         }
-        if self.past.len() > REMEMBERED {
+        if self.past.len() > REMEMBERED.into() {
             self.past.pop_front();
         }
     }

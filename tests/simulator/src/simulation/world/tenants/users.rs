@@ -90,6 +90,18 @@ pub(super) fn change_limit(draw: u32) -> CheckedCommand {
     CheckedCommand::auth(AuthCommand::SetLimit(limit))
 }
 
+/// Puts the guard of an access file before a tenant's write. Each of its clients may write a part of the texts, and so
+/// may use only the leases whose keys lie there.
+pub(in super::super) fn admit_by_file(request: &mut Request, call: CallName) {
+    let Request::Write(command) = request else { return };
+    let prefixes: &[&str] = [&["text"][..], &["text0", "text1", "text/", "number"]][call.tenant % USERS];
+    let writes = prefixes.iter().map(|prefix| KeySpan::prefix(prefix.as_bytes()));
+    command.set_guard(&Guard::File {
+        name: user(call.tenant).into(),
+        writes: writes.collect(),
+    });
+}
+
 /// Puts a guard before a write, as a server does by the users that it has applied. All clients but tenants
 /// may do everything.
 pub(in super::super) fn admit(request: &mut Request, users: &AuthState, call: Option<CallName>) {
