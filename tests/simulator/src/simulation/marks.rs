@@ -73,10 +73,6 @@ pub const WAITING: &[(&str, &str)] = &[
         "a faulty sender: frames have checksums, and files are verified before they are sent",
     ),
     ("log: foreign segment refused", "swapped disks"),
-    (
-        "watch: page of a snapshot put off",
-        "connections with several watches; the tests of the hub cover them",
-    ),
 ];
 
 /// The marks in the sources of the server and of the simulator.
