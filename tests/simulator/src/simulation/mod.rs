@@ -36,6 +36,9 @@
 //! disasters.rs  copies, restores and recoveries of directories; other clusters
 //! schedule.rs   timed steps of a run, as data
 //! operators.rs  membership changes and other operations
+//! workload.rs   plan for clients, times without writes, and skips of time
+//! mix.rs        the probabilities of the choices of clients, which differ from run to run
+//! arguments.rs  keys, values and ranges
 //! tenants.rs    plan for transactions, leases, sessions
 //! jobs.rs       plan for readers of history, archivers, replays
 //! floods.rs     plan for a client that floods the cluster
@@ -81,6 +84,7 @@
 //! the tests with real files; forced changes after which no majority holds
 //! the data; and crashes within a recovery, which the tests of the recovery code cover.
 
+mod arguments;
 mod clock;
 mod damage;
 mod disasters;
@@ -89,6 +93,7 @@ mod fault;
 mod floods;
 mod jobs;
 pub mod marks;
+mod mix;
 pub mod mutants;
 mod network;
 mod observer;
@@ -108,6 +113,7 @@ mod swarm;
 pub mod sweep;
 mod tenants;
 mod trace;
+mod workload;
 mod world;
 
 pub use disasters::{Disaster, Replacement, Source};
@@ -115,6 +121,7 @@ pub use end::End;
 pub use fault::FaultKind;
 pub use floods::FloodPlan;
 pub use jobs::JobPlan;
+pub use mix::Mix;
 pub use observer::Violation;
 pub use operators::{Operation, OperatorPlan, RosterCall, SparesCome};
 pub use plan::{
@@ -129,5 +136,6 @@ pub use search::{Found, in_parallel, run_seed, search, search_until, thread_cpu_
 pub use shrink::shrink;
 pub use strikes::{Strike, Victim};
 pub use tenants::{Call, TenantPlan};
+pub use workload::Lull;
 pub use world::ServiceCoverage;
 pub use world::scripted::{Cluster, DirectoryCopy, Results, Rot, Script};

@@ -13,8 +13,8 @@ use raftkv_raft::{self as raft, Time};
 use super::Formed;
 use crate::replica::peers::standing::ALIVE;
 use crate::replica::shared::core::Core;
-use crate::replica::storage::history_cuts::ShortHistory;
 use crate::replica::shared::mode::Gate;
+use crate::replica::storage::history_cuts::ShortHistory;
 
 impl Formed {
     pub(in crate::replica) fn status(&self, now: Time) -> Status {
