@@ -21,6 +21,8 @@ pub enum End {
     QuorumLost,
     /// Damaged nodes had no source for their repair.
     BeyondRepair,
+    /// A copy of a directory may have cost writes, and the promises that remain then were kept (I68).
+    WritesAtRisk,
     /// A copy of a directory, or a moved node, has reached a limit that the manual states.
     StatedLimit,
 }
@@ -39,6 +41,7 @@ impl End {
             End::Abrupt => "had no final check in their plan",
             End::QuorumLost => "ended early without a majority",
             End::BeyondRepair => "ended early with damage beyond repair",
+            End::WritesAtRisk => "kept the promises that remain after a rollback that may cost writes",
             End::StatedLimit => "ended early at a limit that the manual states for copies and moves",
         }
     }

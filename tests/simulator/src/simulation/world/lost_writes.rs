@@ -23,6 +23,7 @@ use super::machine::{Machine, Waiting};
 use super::promises::is_quorum;
 use super::starts::WORLD_BEGINS_US;
 use super::{Happening, Micros, ProcessId, World};
+use crate::simulation::end::End;
 use crate::simulation::observer::Branches;
 use crate::simulation::schedule::Action;
 use crate::simulation::trace::Traced;
@@ -228,7 +229,7 @@ impl World {
             }
             Phase::Healed { until } => {
                 match self.broken_promise() {
-                    None => self.is_over = true,
+                    None => (self.end, self.is_over) = (Some(End::WritesAtRisk), true),
                     Some((slot, what)) if self.now >= until => {
                         self.observer.violate("I68", Some(slot), what.to_owned());
                     }

@@ -178,8 +178,11 @@ impl Service {
 impl World {
     /// Notes the outputs of a poll.
     pub(super) fn note_service(&mut self, id: ProcessId, outputs: &[Output]) {
+        if !self.checks_service() {
+            return;
+        }
         let machine = &self.machines[id.slot];
-        let Some(process) = machine.process.as_ref().filter(|_| self.script.is_none()) else {
+        let Some(process) = machine.process.as_ref() else {
             return;
         };
         let (local, records) = (machine.clock.local(self.now), &mut self.service.nodes[id.slot]);
@@ -203,9 +206,14 @@ impl World {
         self.observer.judge(id.slot, verdict);
     }
 
-    /// Runs the checks, if they are due. A script has checks of its own.
+    /// A script has checks of its own, and a run that may have lost writes has no clients any more.
+    fn checks_service(&self) -> bool {
+        self.script.is_none() && !self.may_lose_writes()
+    }
+
+    /// Runs the checks, if they are due.
     pub(super) fn check_service(&mut self) {
-        if self.now < self.service.checked_at + CHECK_EVERY_US || self.script.is_some() || self.is_over {
+        if self.now < self.service.checked_at + CHECK_EVERY_US || !self.checks_service() || self.is_over {
             return;
         }
         let previous = std::mem::replace(&mut self.service.checked_at, self.now);
