@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{ArgGroup, Args, Subcommand};
-use raftkv_client::{KeySpan, Permission, PermissionKind, Role};
+use raftkv_client::{AuthError, AuthFailure, KeySpan, Permission, PermissionKind, Role};
 use serde_json::json;
 
 use super::format::{self, changed, listing, permission_json};
@@ -36,6 +36,9 @@ enum Action {
     Add {
         /// Name of the role
         name: String,
+        /// Succeed without a change if the role exists
+        #[arg(long)]
+        if_absent: bool,
     },
     /// Delete a role, and take it from all users
     Delete {
@@ -103,7 +106,12 @@ impl RoleArguments {
         let revision = match &self.action {
             Action::List => return print(options.output, &auth.roles().await?),
             Action::Get { name } => return print(options.output, &[auth.role(name).await?]),
-            Action::Add { name } => auth.add_role(name).await?,
+            Action::Add { name, if_absent } => match auth.add_role(name).await {
+                Err(AuthFailure::Refused(AuthError::RoleExists)) if *if_absent => {
+                    auth.status().await?.revision
+                }
+                added => added?,
+            },
             Action::Delete { name } => auth.delete_role(name).await?,
             Action::Grant {
                 name,

@@ -41,6 +41,9 @@ enum Action {
         /// Role to grant; can be repeated. The role root permits everything, and raftkv:backup only backups
         #[arg(long = "role", value_name = "ROLE")]
         roles: Vec<String>,
+        /// Succeed without a change if the user exists. The user keeps the password and the roles
+        #[arg(long)]
+        if_absent: bool,
         #[command(flatten)]
         password: NewPassword,
     },
@@ -81,6 +84,13 @@ impl UserArguments {
             Action::Add {
                 name,
                 roles,
+                if_absent: true,
+                password,
+            } => add_if_absent(&auth, name, roles, password).await?,
+            Action::Add {
+                name,
+                roles,
+                if_absent: false,
                 password,
             } => add(&auth, name, roles, password).await?,
             Action::Passwd(passwd) => passwd.run(options, &auth).await?,
@@ -116,6 +126,23 @@ async fn add(auth: &Auth, name: &str, roles: &[String], password: &NewPassword) 
         revision = grant(auth, name, role).await.map_err(Trouble::UserWithoutRoles)?;
     }
     Ok(revision)
+}
+
+/// Looks for the user first, so that nobody is asked for a password that would be discarded.
+async fn add_if_absent(
+    auth: &Auth,
+    name: &str,
+    roles: &[String],
+    password: &NewPassword,
+) -> Result<u64, Trouble> {
+    match auth.user(name).await {
+        Err(AuthFailure::Refused(AuthError::UserNotFound)) => match add(auth, name, roles, password).await {
+            Err(Trouble::Auth(AuthFailure::Refused(AuthError::UserExists))) => {}
+            added => return added,
+        },
+        found => drop(found?),
+    }
+    Ok(auth.status().await?.revision)
 }
 
 /// Gives a role to a user. The role for backups is created at its first use.
