@@ -2,9 +2,12 @@
 
 pub(crate) mod copy;
 pub(crate) mod escape;
+pub(crate) mod file_names;
 pub(crate) mod limits;
 pub(crate) mod progress;
+pub(crate) mod report;
 pub(crate) mod table;
+pub(crate) mod values;
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind, Write};

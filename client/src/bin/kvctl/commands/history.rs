@@ -3,7 +3,6 @@
 mod diff;
 mod format;
 mod undo;
-mod values;
 
 use std::ffi::OsString;
 
@@ -14,7 +13,7 @@ use serde_json::json;
 use crate::connection::Options;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
-use crate::output::{self, Format, Reader};
+use crate::output::{self, Format, Reader, values};
 pub(crate) use diff::Diff;
 use format::Report;
 pub(crate) use undo::Undo;

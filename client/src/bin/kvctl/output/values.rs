@@ -29,7 +29,7 @@ fn lines(value: Option<&[u8]>) -> Vec<String> {
 }
 
 /// Formats a whole value, indented.
-pub(super) fn whole(record: Option<&Record>) -> String {
+pub(crate) fn whole(record: Option<&Record>) -> String {
     lines(record.map(|record| &record.value[..]))
         .iter()
         .flat_map(|line| ["    ", line, "\n"])
@@ -37,8 +37,13 @@ pub(super) fn whole(record: Option<&Record>) -> String {
 }
 
 /// Formats the difference between two values, in the form that suits their content.
-pub(super) fn difference(old: Option<&Record>, new: Option<&Record>) -> String {
+pub(crate) fn difference(old: Option<&Record>, new: Option<&Record>) -> String {
     let [old, new] = [old, new].map(|record| record.map(|record| &record.value[..]));
+    difference_of_bytes(old, new)
+}
+
+/// Like [`difference`], for values without a record.
+pub(crate) fn difference_of_bytes(old: Option<&[u8]>, new: Option<&[u8]>) -> String {
     if old == new {
         return String::new();
     }
