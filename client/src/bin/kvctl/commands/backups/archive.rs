@@ -16,6 +16,7 @@
 //! storage.rs    a directory or a bucket
 //! cluster.rs    requests to the cluster
 //! files.rs      reads and checks files
+//! backup_file.rs   reads the file of a backup or an extract
 //! catalog.rs    lists an archive, and deletes old files
 //! search.rs     finds the segments around a time
 //! run.rs, extract.rs, inspect.rs, log.rs   the commands
@@ -26,6 +27,7 @@
 //! stay clear in an encrypted archive, so the archiver needs no secret. `extract` sorts a full backup and the later
 //! changes on disk, up to a revision or time, and `server restore` reads the result (`protocol/src/archive/state.rs`).
 
+mod backup_file;
 mod catalog;
 mod clock;
 mod cluster;
@@ -153,7 +155,7 @@ struct Run {
 
 #[derive(Args, Debug)]
 struct Extract {
-    /// The archive: a directory or s3://BUCKET/PREFIX
+    /// The archive: a directory or s3://BUCKET/PREFIX. With --prefix also a file of kvctl backup
     url: String,
     /// File to write; an existing one is replaced once the extract is complete. Use - for standard output
     file: PathBuf,
@@ -163,7 +165,7 @@ struct Extract {
     /// Extract the state right after this revision
     #[arg(long, alias = "at-revision", conflicts_with = "at", value_parser = clap::value_parser!(u64).range(1..))]
     revision: Option<u64>,
-    /// Write the keys with this prefix as lines of JSON, for import
+    /// Write the keys with this prefix as lines of JSON, for sync or import
     #[arg(short, long)]
     prefix: Option<OsString>,
     /// Keep the users, passwords, tokens and permissions as they were, although access was revoked later
@@ -250,6 +252,7 @@ impl ArchiveArguments {
                 Command::Verify { key_files, .. } => {
                     inspect::verify_file(&path, &key_files.keys()?, options.output)
                 }
+                Command::Extract(extract) => extract.run(Origin::File(&path)).await,
                 _ => Err(Trouble::Usage(
                     "the URL names a file, but an archive is a directory",
                 )),
@@ -283,7 +286,7 @@ impl ArchiveArguments {
                 let nodes = cluster::Nodes::new(options)?;
                 run::Archiver::run((storage, &nodes), settings, stop_requested()).await
             }
-            Command::Extract(extract) => extract.run(storage).await,
+            Command::Extract(extract) => extract.run(Origin::Archive(storage)).await,
             Command::Forget => forget(options).await,
             Command::Status { .. } => {
                 let mut catalog = inspect::status(storage).await?;
@@ -312,8 +315,15 @@ impl ArchiveArguments {
     }
 }
 
+/// What an extract reads.
+enum Origin<'a> {
+    Archive(&'a Place),
+    /// The file of a backup or of another extract.
+    File(&'a Path),
+}
+
 impl Extract {
-    async fn run(&self, storage: &Place) -> Result<(), Trouble> {
+    async fn run(&self, origin: Origin<'_>) -> Result<(), Trouble> {
         let prefix = self.prefix.as_deref().map(output::argument_bytes);
         let revision = self.revision.map(|revision| Target::Revision(Revision(revision)));
         let encrypt_to = self.encrypt_to.keys()?;
@@ -326,14 +336,43 @@ impl Extract {
             encrypt_to: encrypt_to.as_ref(),
             keeps_access: self.keep_access,
         };
-        let extracted = request.run(storage).await?;
-        let (keys, point) = (output::number_of_keys(extracted.keys), extracted.point);
-        eprintln!("kvctl: extracted {keys} as of {point}");
-        if extracted.left_out > 0 {
-            let keys = counted(extracted.left_out, "key");
+        let (point, counts) = match (origin, request.prefix) {
+            (Origin::Archive(storage), _) => {
+                let extracted = request.run(storage).await?;
+                (extracted.point.to_string(), extracted.counts)
+            }
+            (Origin::File(backup), Some(prefix)) => {
+                self.check_for(backup)?;
+                let (revision, counts) = request.run_on_file(backup, prefix)?;
+                (format!("revision {revision}"), counts)
+            }
+            (Origin::File(_), None) => {
+                return Err(Trouble::Usage(
+                    "a backup file can be restored as it is; to extract some of its keys, add --prefix",
+                ));
+            }
+        };
+        eprintln!("kvctl: extracted {} as of {point}", counted(counts.keys, "key"));
+        if counts.left_out > 0 {
+            let keys = counted(counts.left_out, "key");
             eprintln!("kvctl: left out {keys} whose time to live is over");
         }
         Ok(())
+    }
+
+    /// Refuses the arguments that do not suit the file of a backup.
+    fn check_for(&self, backup: &Path) -> Result<(), Trouble> {
+        if self.at.is_some() || self.revision.is_some() {
+            return Err(Trouble::Usage(
+                "a backup file has one state: omit --at and --revision, or use an archive",
+            ));
+        }
+        match (backup.canonicalize(), self.file.canonicalize()) {
+            (Ok(backup), Ok(file)) if backup == file => Err(Trouble::Usage(
+                "the extract would replace the backup: choose another file",
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// The directory of the file is the default, because that of the system is often in memory.

@@ -81,7 +81,7 @@ impl Export {
         }
         let at = listing.at().unwrap_or_default();
         let mut copy = Copy::open(self.file.as_deref())?;
-        copy.push(&first_line(at))?;
+        copy.push(&first_line(at, self.prefix.as_encoded_bytes()))?;
         let (mut exported, mut expired) = (0_u64, 0_u64);
         while let Some((kv, lifetime)) = next {
             if lifetime == Lifetime::Remaining(Duration::ZERO) {
@@ -130,9 +130,11 @@ pub(crate) fn mark_failure(command: &str) {
     }
 }
 
-/// The line that marks the start of an export.
-pub(crate) fn first_line(at: Revision) -> Vec<u8> {
-    output::document(&json!({ START: { "revision": at.0 } }))
+/// The line that marks the start of an export. Its prefix tells `sync` which keys the export covers.
+pub(crate) fn first_line(at: Revision, prefix: &[u8]) -> Vec<u8> {
+    let mut start = serde_json::Map::from_iter([("revision".to_owned(), json!(at.0))]);
+    output::insert_bytes(&mut start, "prefix", prefix);
+    output::document(&json!({ START: start }))
 }
 
 /// The line that marks the end of an export.

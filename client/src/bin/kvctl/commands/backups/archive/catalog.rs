@@ -10,7 +10,7 @@ use super::clock::Setback;
 use super::error::{ArchiveError, damage_in, failed};
 use super::files::{check_restorable, read_header, read_identity, read_setbacks, read_trailer};
 use super::format::{Folder, Header, Name, Trailer};
-use super::plan::{self, Chain, Target, Unusable};
+use super::plan::{self, Chain, Scope, Target, Unusable};
 use super::storage::{ALL, Listed, Storage};
 use crate::outcome::Trouble;
 
@@ -44,7 +44,7 @@ pub(super) struct Catalog {
     pub(super) chains: Vec<Chain>,
     /// The setbacks of the clock, in the order of their segments.
     pub(super) setbacks: Vec<Setback>,
-    /// The highest number of a file; 0 if there is none.
+    /// The highest number of a file up to the end of the scope; 0 if there is none.
     pub(super) newest: u64,
     pub(super) problems: Problems,
     /// The files that a check could not decrypt.
@@ -52,20 +52,19 @@ pub(super) struct Catalog {
 }
 
 impl Catalog {
-    /// Reads the catalog, and leaves out the files with known `problems`. With `near` it lists only the segments
-    /// from the last full backup before that target, which saves most requests.
+    /// Reads the catalog of a scope, and leaves out the files with known `problems`.
     pub(super) async fn read(
         storage: &impl Storage,
-        near: Option<Target>,
+        scope: Scope,
         mut problems: Problems,
     ) -> Result<Catalog, Trouble> {
         // In this order, the segments of each listed backup exist.
-        let files = list(storage, Folder::Full, ALL.start).await?;
+        let mut files = list(storage, Folder::Full, ALL.start).await?;
         let backups = read_backups(storage, &files, &mut problems).await?;
         let setbacks = recorded_setbacks(storage, &mut problems).await?;
-        let start = near.and_then(|near| plan::last_before(near, &backups, &setbacks));
-        let start = start.map_or(ALL.start, |backup| backup.number);
-        let segments = list(storage, Folder::Changes, start).await?;
+        let numbers = scope.numbers(&backups, &setbacks);
+        let segments = listed(storage, Folder::Changes, numbers.clone()).await?;
+        files.retain(|file| file.number < numbers.end);
         let last = |files: &[Listed]| files.last().map_or(0, |file| file.number);
         let mut catalog = Catalog {
             newest: last(&files).max(last(&segments)),
@@ -76,12 +75,12 @@ impl Catalog {
             problems,
             locked: BTreeMap::new(),
         };
-        catalog.note_missing(start);
+        catalog.note_missing(numbers.start);
         for backup in catalog
             .backups
             .clone()
             .into_iter()
-            .filter(|backup| backup.number >= start)
+            .filter(|backup| numbers.contains(&backup.number))
         {
             let Some(last) = catalog.last_after(storage, &backup).await? else {
                 continue;
@@ -105,12 +104,12 @@ impl Catalog {
     /// Like [`Catalog::read`], for an archive that must exist.
     pub(super) async fn open(
         storage: &impl Storage,
-        near: Option<Target>,
+        scope: Scope,
         mut problems: Problems,
     ) -> Result<Catalog, Trouble> {
         // Each file names its cluster and format too, so a reader can do without the identity.
         let is_absent = problems.note(read_identity(storage).await)? == Some(None);
-        let mut catalog = Catalog::read(storage, near, problems).await?;
+        let mut catalog = Catalog::read(storage, scope, problems).await?;
         match (is_absent, catalog.newest) {
             (true, 0) => return Err(ArchiveError::NoArchive.into()),
             (true, _) => drop(catalog.problems.0.insert(Name::Identity, MISSING)),

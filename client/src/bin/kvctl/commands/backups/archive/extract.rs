@@ -4,17 +4,17 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use indicatif::ProgressBar;
-use raftkv_client::{KeyValue, Lifetime};
+use raftkv_client::{KeyValue, Lifetime, Revision};
 use raftkv_protocol::archive::{StatePart, StateRecord};
 use raftkv_tls::encryption::{PublicKeys, SecretKeys};
 
+use super::backup_file::{self, AsOf};
 use super::catalog::{Catalog, Problems};
 use super::cut::Cut;
 use super::error::{ArchiveError, damage_in, damaged, lock_in};
 use super::files::{Records, Segments};
 use super::format::{Folder, Trailer};
-use super::plan::{Chain, Point, Target};
+use super::plan::{Chain, Point, Scope, Target};
 use super::revocations;
 use super::search;
 use super::sorter::{Effect, Sorter};
@@ -46,6 +46,12 @@ pub(super) struct Extract<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Extracted {
     pub(super) point: Point,
+    pub(super) counts: Counts,
+}
+
+/// The numbers of keys in a written state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Counts {
     pub(super) keys: u64,
     /// Number of keys that an export lacks, because their time to live is over.
     pub(super) left_out: u64,
@@ -58,7 +64,7 @@ impl Extract<'_> {
             return self.run_from(storage, None).await;
         };
         let shown = progress::activity("looking for the time");
-        let found = search::find(storage, self.keys, time_us).await?;
+        let found = search::find(storage, self.keys, time_us, self.scope()).await?;
         shown.finish_and_clear();
         let target = Target::Pass(found.pass);
         let extracted = Extract { target, ..*self }
@@ -68,6 +74,13 @@ impl Extract<'_> {
             eprintln!("kvctl: warning: {warning}");
         }
         Ok(extracted)
+    }
+
+    /// Writes the keys with the prefix from the file of a backup, and returns their revision.
+    pub(super) fn run_on_file(&self, backup: &Path, prefix: &[u8]) -> Result<(Revision, Counts), Trouble> {
+        let mut sorter = self.sorter();
+        let as_of = backup_file::read(backup, self.keys, |record| self.sort(&mut sorter, record.into()))?;
+        Ok((as_of.revision, self.write_export(prefix, as_of, sorter)?))
     }
 
     /// Begins with the `listed` files. After each damaged file it looks for other files that have the state.
@@ -82,7 +95,9 @@ impl Extract<'_> {
             let shown = progress::activity("listing the archive");
             let catalog = match listed.take() {
                 Some(catalog) => catalog,
-                None => Catalog::open(storage, near, problems.clone()).await?,
+                None => {
+                    Catalog::open(storage, near.map_or(Scope::All, self.scope()), problems.clone()).await?
+                }
             };
             shown.finish_and_clear();
             let chain = match catalog.choose(self.target) {
@@ -94,8 +109,7 @@ impl Extract<'_> {
             let files = &files[..files.partition_point(|file| file.number <= chain.last.number)];
             let mut stored = catalog.backups.iter().copied();
             let stored = stored.find(|backup| backup.number == chain.backup.number);
-            let is_secret = !self.keys.is_empty() || self.encrypt_to.is_some();
-            let mut sorter = Sorter::new(self.temporary, is_secret);
+            let mut sorter = self.sorter();
             let sources = (stored.unwrap_or(chain.backup), files);
             let cut = self.read(storage, (&chain, sources), &mut sorter).await;
             // The revision of a full backup can be older than its keys. No other target has files with older keys.
@@ -135,11 +149,7 @@ impl Extract<'_> {
             "reading",
             backup_bytes + files.iter().map(|file| file.size_bytes).sum::<u64>(),
         );
-        let mut push = |effect: Effect| match self.prefix.is_none_or(|prefix| effect.key.starts_with(prefix))
-        {
-            true => sorter.push(effect).map_err(|error| self.temporary_failed(error)),
-            false => Ok(()),
-        };
+        let mut push = |effect: Effect| self.sort(sorter, effect);
         let mut records = Records::new(storage, backup, self.keys);
         while let Some(block) = records.next().await? {
             block.into_iter().map(Effect::from).try_for_each(&mut push)?;
@@ -165,113 +175,121 @@ impl Extract<'_> {
         Ok(cut)
     }
 
-    fn write(&self, cut: Cut, sorter: Sorter) -> Result<Extracted, Trouble> {
-        let mut output = Output::new(
-            Copy::encrypted(Some(self.file), self.encrypt_to)?,
-            cut,
-            self.prefix,
-        )?;
+    /// An export has no users, so it needs none of the later revocations.
+    fn scope(&self) -> fn(Target) -> Scope {
+        match self.prefix {
+            Some(_) => Scope::Around,
+            None => Scope::From,
+        }
+    }
+
+    fn sorter(&self) -> Sorter {
+        let is_secret = !self.keys.is_empty() || self.encrypt_to.is_some();
+        Sorter::new(self.temporary, is_secret)
+    }
+
+    /// Passes an effect to the sorter, if its key is wanted.
+    fn sort(&self, sorter: &mut Sorter, effect: Effect) -> Result<(), Trouble> {
+        match self.prefix.is_none_or(|prefix| effect.key.starts_with(prefix)) {
+            true => sorter.push(effect).map_err(|error| self.temporary_failed(error)),
+            false => Ok(()),
+        }
+    }
+
+    /// Passes the records to `take`, in the order of their keys.
+    fn drain(
+        &self,
+        sorter: Sorter,
+        mut take: impl FnMut(StateRecord) -> Result<(), Trouble>,
+    ) -> Result<(), Trouble> {
+        let bar = progress::keys(None);
         for effect in sorter.finish().map_err(|error| self.temporary_failed(error))? {
             if let Some(state) = effect
                 .map_err(|error| self.temporary_failed(error))?
                 .into_record()
             {
-                output.push(state)?;
+                bar.inc(1);
+                take(state)?;
             }
         }
-        output.finish()
+        bar.finish_and_clear();
+        Ok(())
+    }
+
+    fn write(&self, cut: Cut, sorter: Sorter) -> Result<Extracted, Trouble> {
+        let point = cut.point();
+        let as_of = AsOf {
+            revision: point.revision,
+            log_time_us: cut.log_time_us(),
+        };
+        let counts = match self.prefix {
+            Some(prefix) => self.write_export(prefix, as_of, sorter)?,
+            None => self.write_state(cut, sorter)?,
+        };
+        Ok(Extracted { point, counts })
+    }
+
+    fn write_export(&self, prefix: &[u8], as_of: AsOf, sorter: Sorter) -> Result<Counts, Trouble> {
+        let (mut copy, mut counts) = (
+            Copy::encrypted(Some(self.file), self.encrypt_to)?,
+            Counts::default(),
+        );
+        copy.push(&export::first_line(as_of.revision, prefix))?;
+        self.drain(
+            sorter,
+            |StateRecord {
+                 key,
+                 record,
+                 deadline_us,
+             }| {
+                let lifetime = match deadline_us.map(|at_us| at_us.saturating_sub(as_of.log_time_us) / 1000) {
+                    Some(0) => {
+                        counts.left_out += 1;
+                        return Ok(());
+                    }
+                    Some(ms) => Lifetime::Remaining(Duration::from_millis(ms)),
+                    None => Lifetime::Unlimited,
+                };
+                counts.keys += 1;
+                copy.push(&export::line(&KeyValue { key, record }, lifetime))
+            },
+        )?;
+        copy.push(&export::last_line(counts.keys, as_of.revision))?;
+        copy.finish().map(|()| counts)
+    }
+
+    fn write_state(&self, mut cut: Cut, sorter: Sorter) -> Result<Counts, Trouble> {
+        let (mut copy, mut counts) = (
+            Copy::encrypted(Some(self.file), self.encrypt_to)?,
+            Counts::default(),
+        );
+        copy.push(&StatePart::header())?;
+        let (mut part, mut part_bytes) = (Vec::new(), 0);
+        self.drain(sorter, |state| {
+            counts.keys += 1;
+            if let Some(id) = state.record.lease {
+                cut.need_lease(id);
+            }
+            part_bytes += state.key.len() + state.record.value.len() + size_of_val(&state);
+            part.push(state);
+            if part_bytes < PART_BYTES {
+                return Ok(());
+            }
+            part_bytes = 0;
+            copy.push(&StatePart::Records(std::mem::take(&mut part)).encode())
+        })?;
+        copy.push(&StatePart::Records(part).encode())?;
+        let time_us = cut.point().time_us;
+        let (leases, summary) = cut.finish(counts.keys);
+        for part in leases.chunks(PART_LEASES) {
+            copy.push(&StatePart::encode_leases(part))?;
+        }
+        copy.push(&summary.encode_at(time_us))?;
+        copy.finish().map(|()| counts)
     }
 
     fn temporary_failed(&self, source: io::Error) -> Trouble {
         let directory = self.temporary.to_owned();
         ArchiveError::Temporary { directory, source }.into()
-    }
-}
-
-/// A state file or an export that is being written.
-struct Output<'a> {
-    copy: Copy<'a>,
-    cut: Cut,
-    is_export: bool,
-    part: Vec<StateRecord>,
-    part_bytes: usize,
-    extracted: Extracted,
-    bar: ProgressBar,
-}
-
-impl<'a> Output<'a> {
-    fn new(mut copy: Copy<'a>, cut: Cut, prefix: Option<&[u8]>) -> Result<Output<'a>, Trouble> {
-        match prefix {
-            Some(_) => copy.push(&export::first_line(cut.point().revision))?,
-            None => copy.push(&StatePart::header())?,
-        }
-        Ok(Output {
-            copy,
-            is_export: prefix.is_some(),
-            part: Vec::new(),
-            part_bytes: 0,
-            extracted: Extracted {
-                point: cut.point(),
-                keys: 0,
-                left_out: 0,
-            },
-            cut,
-            bar: progress::keys(None),
-        })
-    }
-
-    fn push(&mut self, state: StateRecord) -> Result<(), Trouble> {
-        self.bar.inc(1);
-        if self.is_export {
-            return self.export(state);
-        }
-        self.extracted.keys += 1;
-        if let Some(id) = state.record.lease {
-            self.cut.need_lease(id);
-        }
-        self.part_bytes += state.key.len() + state.record.value.len();
-        self.part.push(state);
-        match self.part_bytes + size_of_val(&self.part[..]) >= PART_BYTES {
-            true => self.write_records(),
-            false => Ok(()),
-        }
-    }
-
-    fn export(&mut self, state: StateRecord) -> Result<(), Trouble> {
-        let remaining_ms = state
-            .deadline_us
-            .map(|at_us| at_us.saturating_sub(self.cut.log_time_us()) / 1000);
-        if remaining_ms == Some(0) {
-            self.extracted.left_out += 1;
-            return Ok(());
-        }
-        self.extracted.keys += 1;
-        let lifetime = remaining_ms.map_or(Lifetime::Unlimited, |ms| {
-            Lifetime::Remaining(Duration::from_millis(ms))
-        });
-        let (key, record) = (state.key, state.record);
-        self.copy.push(&export::line(&KeyValue { key, record }, lifetime))
-    }
-
-    fn write_records(&mut self) -> Result<(), Trouble> {
-        self.part_bytes = 0;
-        self.copy
-            .push(&StatePart::Records(std::mem::take(&mut self.part)).encode())
-    }
-
-    fn finish(mut self) -> Result<Extracted, Trouble> {
-        let Extracted { point, keys, .. } = self.extracted;
-        if self.is_export {
-            self.copy.push(&export::last_line(keys, point.revision))?;
-        } else {
-            self.write_records()?;
-            let (leases, summary) = self.cut.finish(keys);
-            for part in leases.chunks(PART_LEASES) {
-                self.copy.push(&StatePart::encode_leases(part))?;
-            }
-            self.copy.push(&summary.encode_at(point.time_us))?;
-        }
-        self.bar.finish_and_clear();
-        self.copy.finish().map(|()| self.extracted)
     }
 }

@@ -1,24 +1,21 @@
 //! `kvctl archive status` and `verify`
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 use indicatif::HumanBytes;
-use raftkv_protocol::archive::{STATE_MAGIC, StatePart, StateReader};
-use raftkv_protocol::backup_file::{RecordReader, Title, expect_end, invalid, read_part};
-use raftkv_protocol::{Revision, format_utc};
+use raftkv_protocol::format_utc;
 use raftkv_tls::encryption::{Locked, SecretKeys};
 use serde_json::{Value, json};
 
+use super::backup_file;
 use super::catalog::{Catalog, Problems, WITHHELD};
 use super::clock::{Clock, Interval, Setback};
 use super::error::{ArchiveError, lock_in};
 use super::files::{Records, Segments, read_header};
 use super::format::{Name, Trailer};
 use super::key_sets;
-use super::plan::{Point, Target, intervals};
+use super::plan::{Point, Scope, Target, intervals};
 use super::storage::Storage;
 use crate::outcome::{Trouble, counted};
 use crate::output::{self, Format, progress};
@@ -26,7 +23,7 @@ use crate::output::{self, Format, progress};
 /// Reads the catalog of the whole archive.
 pub(super) async fn status(storage: &impl Storage) -> Result<Catalog, Trouble> {
     let _shown = progress::activity("listing the archive");
-    Catalog::open(storage, None, Problems::default()).await
+    Catalog::open(storage, Scope::All, Problems::default()).await
 }
 
 /// Reads and checks every file. Returns the catalog without the unusable ones, and with the setbacks of the clock
@@ -57,7 +54,7 @@ pub(super) async fn verify(storage: &impl Storage, keys: &SecretKeys) -> Result<
     bar.finish_and_clear();
     let catalog = match problems == catalog.problems {
         true => catalog,
-        false => Catalog::open(storage, None, problems).await?,
+        false => Catalog::open(storage, Scope::All, problems).await?,
     };
     setbacks.sort_by_key(|setback| setback.0.segment);
     Ok(Catalog {
@@ -286,52 +283,16 @@ fn document(catalog: &Catalog, periods: &[KeyPeriod]) -> Value {
 
 /// Checks a file of `kvctl backup` or `kvctl archive extract`, and prints its revision.
 pub(super) fn verify_file(path: &Path, keys: &SecretKeys, format: Format) -> Result<(), Trouble> {
-    let unreadable = |source| Trouble::ReadLines {
-        path: path.to_owned(),
-        source,
-    };
-    let file = File::open(path).map_err(unreadable)?;
-    let bar = progress::task("checking", file.metadata().map_err(unreadable)?.len());
-    let checked = keys
-        .unlock(BufReader::new(bar.wrap_read(file)))
-        .and_then(|content| {
-            let mut file = BufReader::new(content);
-            match file.fill_buf()?.starts_with(STATE_MAGIC) {
-                true => check_state(file),
-                false => check_backup(file),
-            }
-        });
-    bar.finish_and_clear();
-    let path = path.to_owned();
-    let (revision, keys) = checked.map_err(|source| match Locked::of(&source) {
-        Some(reason) => ArchiveError::LockedFile { path, reason },
-        None => ArchiveError::DamagedFile { path, source },
-    })?;
+    let mut count = 0_u64;
+    let state = backup_file::read(path, keys, |_| {
+        count += 1;
+        Ok(())
+    });
+    let revision = state?.revision;
     output::write(&match format {
-        Format::Json => output::document(&json!({ "revision": revision.0, "keys": keys })),
+        Format::Json => output::document(&json!({ "revision": revision.0, "keys": count })),
         Format::Text | Format::Table => {
-            format!("intact: {} at revision {revision}\n", counted(keys, "key")).into_bytes()
+            format!("intact: {} at revision {revision}\n", counted(count, "key")).into_bytes()
         }
     })
-}
-
-fn check_state(file: impl Read) -> io::Result<(Revision, usize)> {
-    let (mut reader, mut keys) = (StateReader::open(file)?, 0);
-    loop {
-        match reader.read()? {
-            StatePart::Records(records) => keys += records.len(),
-            StatePart::Leases(_) => {}
-            StatePart::Summary(summary) => return Ok((summary.revision, keys)),
-        }
-    }
-}
-
-fn check_backup(mut file: impl Read) -> io::Result<(Revision, usize)> {
-    Title::read(&mut file)?;
-    let (mut reader, mut keys) = (RecordReader::default(), 0);
-    while !reader.is_complete() {
-        keys += reader.read(read_part(&mut file)?).map_err(invalid)?.len();
-    }
-    expect_end(&mut file)?;
-    Ok((reader.revision().map_err(invalid)?, keys))
 }

@@ -12,7 +12,7 @@ use super::clock::{Clock, Interval};
 use super::error::{ArchiveError, lock_in};
 use super::files::Segments;
 use super::format::{Folder, Header};
-use super::plan::Target;
+use super::plan::{Scope, Target};
 use super::storage::Storage;
 use crate::outcome::Trouble;
 use crate::output::escape::escaped;
@@ -36,7 +36,7 @@ impl Log<'_> {
     /// were such files.
     pub(super) async fn run(&self, storage: &impl Storage) -> Result<(), Trouble> {
         let near = Target::Time(self.times_us.start().saturating_sub(1));
-        let catalog = Catalog::open(storage, Some(near), Problems::default()).await?;
+        let catalog = Catalog::open(storage, Scope::From(near), Problems::default()).await?;
         let mut segments = Segments::new(storage, &catalog.segments, self.keys);
         let (mut printed, mut table) = (Printed::default(), Table::new(&COLUMNS));
         let (mut problems, mut last) = (Problems::default(), None::<Header>);

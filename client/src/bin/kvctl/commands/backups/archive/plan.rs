@@ -8,7 +8,7 @@ use raftkv_protocol::{Revision, format_utc};
 
 use super::clock::Setback;
 use super::format::{Header, Name, Trailer};
-use super::storage::PAGE_FILES;
+use super::storage::{ALL, PAGE_FILES};
 
 /// A restorable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +127,36 @@ pub(super) fn intervals(chains: &[Chain]) -> Vec<(Point, Point)> {
     groups
         .map(|group| (group[0].backup.point(), group[0].end()))
         .collect()
+}
+
+/// The part of an archive whose segments are listed. A month can have a million of them.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Scope {
+    All,
+    /// From the last full backup before the target on.
+    From(Target),
+    /// Like [`Scope::From`], for a reader that needs nothing after the target.
+    Around(Target),
+}
+
+impl Scope {
+    /// The numbers of the segments.
+    pub(super) fn numbers(self, backups: &[Trailer], setbacks: &[Setback]) -> Range<u64> {
+        let (Scope::From(target) | Scope::Around(target)) = self else {
+            return ALL;
+        };
+        let Some(first) = last_before(target, backups, setbacks) else {
+            return ALL;
+        };
+        // The first segments of the next backup can still precede the target, so the one after that is the end.
+        let end = backups
+            .iter()
+            .filter(|backup| backup.number > first.number)
+            .nth(1);
+        let is_in_order = setbacks.is_empty() && backups.is_sorted_by_key(|backup| backup.time_us);
+        let end = end.filter(|_| is_in_order && matches!(self, Scope::Around(_)));
+        first.number..end.map_or(ALL.end, |backup| backup.number)
+    }
 }
 
 /// The last backup before the clock has first passed the target.

@@ -13,7 +13,7 @@ use super::error::{ArchiveError, lock_in};
 use super::files::{Segments, read_header};
 use super::format::{Folder, Name};
 use super::passes::Passes;
-use super::plan::{Pass, Target};
+use super::plan::{Pass, Scope, Target};
 use super::storage::{Listed, Storage};
 use crate::outcome::Trouble;
 
@@ -29,10 +29,15 @@ pub(super) struct Found {
     pub(super) catalog: Catalog,
 }
 
-/// Finds the state of a time.
-pub(super) async fn find(storage: &impl Storage, keys: &SecretKeys, time_us: u64) -> Result<Found, Trouble> {
+/// Finds the state of a time. The search begins with this scope of it.
+pub(super) async fn find(
+    storage: &impl Storage,
+    keys: &SecretKeys,
+    time_us: u64,
+    scope: fn(Target) -> Scope,
+) -> Result<Found, Trouble> {
     let target = Target::Time(time_us);
-    let mut catalog = Catalog::open(storage, Some(target), Problems::default()).await?;
+    let mut catalog = Catalog::open(storage, scope(target), Problems::default()).await?;
     let mut search = Search {
         storage,
         keys,
@@ -51,7 +56,7 @@ pub(super) async fn find(storage: &impl Storage, keys: &SecretKeys, time_us: u64
         }
     }
     if is_doubtful || !search.passes.is_plain() && !catalog.setbacks.is_empty() {
-        catalog = Catalog::open(storage, None, Problems::default()).await?;
+        catalog = Catalog::open(storage, Scope::All, Problems::default()).await?;
         search.passes = Passes::new(time_us, &catalog.setbacks);
         search.all_parts(&catalog).await?;
     }
@@ -66,7 +71,7 @@ pub(super) async fn find(storage: &impl Storage, keys: &SecretKeys, time_us: u64
         Err(unclear) => unclear,
     };
     if unclear.revisions.is_empty() {
-        let catalog = Catalog::open(storage, None, search.problems).await?;
+        let catalog = Catalog::open(storage, Scope::All, search.problems).await?;
         catalog.choose(target).map_err(ArchiveError::Unusable)?;
     }
     let is_hidden = unclear.revisions.is_empty() || search.passes.is_partial;

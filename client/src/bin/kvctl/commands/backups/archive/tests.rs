@@ -24,7 +24,7 @@ use super::cut::UNSEEN_LEASE_MS;
 use super::error::ArchiveError;
 use super::extract::Extract;
 use super::format::{Folder, Trailer};
-use super::plan::{Point, Target, Unusable, first_kept, intervals};
+use super::plan::{Point, Scope, Target, Unusable, first_kept, intervals};
 use super::run::{Archiver, Settings};
 use super::storage::Storage;
 use super::{inspect, parse_time};
@@ -151,7 +151,7 @@ fn assert_exact(state: &State, world: &World, target: Target) {
 }
 
 async fn catalog(storage: &Memory) -> Catalog {
-    Catalog::read(storage, None, Problems::default())
+    Catalog::read(storage, Scope::All, Problems::default())
         .await
         .expect("no faults")
 }
@@ -165,6 +165,41 @@ async fn expire_before(storage: &Memory, keep_from_us: u64) -> (usize, Problems)
     let mut problems = Problems::default();
     let deleted = expire(storage, &[], (keep_from_us, u64::MAX), &mut problems).await;
     (deleted.expect("no faults"), problems)
+}
+
+#[tokio::test]
+async fn an_export_of_an_old_state_lists_no_segments_of_much_later_backups() {
+    let (storage, world) = (Memory::new(1), World::new(1));
+    let work = async {
+        while catalog(&storage).await.backups.len() < 6 {
+            write_slowly(&storage, &world, 1).await;
+        }
+    };
+    during(&storage, &world, work).await;
+    let backups = catalog(&storage).await.backups;
+    let most = (backups[3].number - backups[1].number) as usize;
+    for revision in (backups[1].revision.0 + 1..backups[2].revision.0).map(Revision) {
+        let time_us = world.model.borrow().states[revision.0 as usize - 1].0;
+        let targets = [Target::Revision(revision), Target::Time(time_us)];
+        for target in targets.into_iter().filter(|target| target.is_from(&backups[1])) {
+            storage.listings.take();
+            let export = extract_file(&storage, target, Some(b""))
+                .await
+                .expect("restorable");
+            assert_eq!(storage.listings.take().last(), Some(&most), "{target}");
+            assert_eq!(exported_revision(&export), revision);
+        }
+    }
+    assert!(
+        backups[1].revision.0 + 1 < backups[2].revision.0,
+        "the test has a target"
+    );
+}
+
+fn exported_revision(export: &[u8]) -> Revision {
+    let start = export.split(|byte| *byte == b'\n').next().expect("a line");
+    let start: serde_json::Value = serde_json::from_slice(start).expect("JSON");
+    Revision(start["start"]["revision"].as_u64().expect("a revision"))
 }
 
 /// Runs an archiver until it fails.

@@ -17,7 +17,7 @@ use crate::commands::backups::archive::cluster::Cluster;
 use crate::commands::backups::archive::error::{ArchiveError, damage_in, failed, lock_in};
 use crate::commands::backups::archive::files::{Segments, read_identity, read_trailer};
 use crate::commands::backups::archive::format::{Folder, Identity, Name, TRAILER_BYTES, Trailer};
-use crate::commands::backups::archive::plan::{Target, first_missing, window};
+use crate::commands::backups::archive::plan::{Scope, Target, first_missing, window};
 use crate::commands::backups::archive::storage::{Listed, PART_BYTES, Storage};
 use crate::outcome::Trouble;
 
@@ -172,9 +172,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
 
     /// Reads enough of the catalog to find the newest restorable point.
     pub(super) async fn newest_files(&self, known: Problems) -> Result<Catalog, Trouble> {
-        let catalog = Catalog::read(self.storage, Some(Target::Newest), known.clone()).await?;
+        let catalog = Catalog::read(self.storage, Scope::From(Target::Newest), known.clone()).await?;
         match catalog.chains.is_empty() && catalog.backups.len() > 1 {
-            true => Catalog::read(self.storage, None, known).await,
+            true => Catalog::read(self.storage, Scope::All, known).await,
             false => Ok(catalog),
         }
     }

@@ -61,7 +61,7 @@ fn revision_at(world: &World, time_us: u64) -> Revision {
 
 /// The revision of the extract, and whether it has a warning. A refusal has the revisions that it names.
 async fn restored(storage: &Memory, world: &World, time_us: u64) -> Result<(Revision, bool), Vec<Revision>> {
-    let found = match search::find(storage, &encrypted::secret_keys(), time_us).await {
+    let found = match search::find(storage, &encrypted::secret_keys(), time_us, Scope::From).await {
         Ok(found) => found,
         Err(trouble) => match trouble.specific() {
             Some(ArchiveError::Unclear(unclear)) => return Err(Vec::from_iter(unclear.revisions.clone())),
@@ -86,7 +86,7 @@ async fn logged(storage: &Memory, since_us: u64, until_us: u64) -> [Vec<Revision
         .into_iter()
         .zip(&mut revisions)
     {
-        let catalog = Catalog::open(storage, near, Problems::default())
+        let catalog = Catalog::open(storage, near.map_or(Scope::All, Scope::From), Problems::default())
             .await
             .expect("an archive");
         let (mut segments, mut clock) = (Segments::new(storage, &catalog.segments, &keys), Clock::default());

@@ -47,7 +47,7 @@ async fn an_export_has_the_remaining_times_and_the_keys_of_leases() {
     let ttl = lines[3]["ttl_seconds"].take().as_f64().expect("a number");
     assert!((86_300.0..86_400.0).contains(&ttl), "{ttl}");
     let expected = [
-        serde_json::json!({ "start": { "revision": 8 } }),
+        serde_json::json!({ "start": { "prefix": "a/", "revision": 8 } }),
         serde_json::json!({ "key": "a/leased", "value": "3", "lease": null }),
         serde_json::json!({ "key": "a/old", "value": "5" }),
         serde_json::json!({ "key": "a/ttl", "value": "4", "ttl_seconds": null }),
