@@ -42,6 +42,15 @@ pub(crate) fn volume_of(_: &Path) -> Option<Volume> {
     None
 }
 
+/// Syncs the whole file system of an open file; `None` if the system cannot.
+pub(crate) fn sync_volume(file: &File) -> Option<io::Result<()>> {
+    #[cfg(target_os = "linux")]
+    if uses_linux_features() {
+        return Some(rustix::fs::syncfs(file).map_err(io::Error::from));
+    }
+    None
+}
+
 /// Creates a file that can get its name later; `None` if the system or the file system cannot.
 pub(crate) fn create_nameless(directory: &Path) -> Option<File> {
     #[cfg(target_os = "linux")]

@@ -1,10 +1,17 @@
 //! `kvctl watch`
 
 mod changes;
+#[cfg(unix)]
+mod directory;
 mod handler;
+#[cfg(unix)]
+mod into;
 mod items;
+#[cfg(unix)]
+mod layout;
 
 use std::ffi::OsString;
+use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 use raftkv_client::{KeySpan, Revision, WatchItem};
@@ -28,6 +35,11 @@ use crate::running::signals;
 /// If history no longer has the changes that the watch has missed, it fails, or with --snapshot starts again
 /// with the current state. A command then runs for each key that was changed or deleted meanwhile.
 ///
+/// With --into, a directory is kept equal to the prefix, which must end in /. Each key is a file, and all files switch
+/// from one revision to the next in one step. The command runs after each switch, with RAFTKV_WATCH_REVISION. A slow
+/// command skips states, and a failed one is repeated until a newer state comes. Other files in the directory stay.
+/// A key that cannot be a file is reported and left out.
+///
 /// Example: kvctl watch --prefix config/ --snapshot
 #[derive(Args, Debug)]
 #[command(override_usage = "kvctl watch [OPTIONS] <KEY|--prefix <PREFIX>> [-- <COMMAND>...]")]
@@ -46,6 +58,15 @@ pub(crate) struct Watch {
     /// appears again, discard everything printed before it
     #[arg(long)]
     pub(crate) snapshot: bool,
+    /// Keep this directory equal to the prefix, and run the command once for each new state
+    #[arg(long, value_name = "DIRECTORY", requires = "prefix", conflicts_with_all = ["key", "from_revision", "snapshot"])]
+    pub(crate) into: Option<PathBuf>,
+    /// Write the directory once, and exit. Fails if the prefix is empty (code 1) or a key was left out (code 4)
+    #[arg(long, requires = "into", conflicts_with_all = ["key", "from_revision", "snapshot"])]
+    pub(crate) once: bool,
+    /// Permissions of the files in the directory, such as 640. Default: 600
+    #[arg(long, requires = "into", conflicts_with_all = ["key", "from_revision", "snapshot"], value_parser = parse_mode)]
+    pub(crate) mode: Option<u32>,
     /// Command to run for each change, with its arguments
     #[arg(last = true)]
     pub(crate) command: Vec<OsString>,
@@ -53,6 +74,12 @@ pub(crate) struct Watch {
 
 impl Watch {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+        if let (Some(prefix), Some(directory)) = (&self.prefix, &self.into) {
+            #[cfg(unix)]
+            return into::run(self, prefix.as_encoded_bytes(), directory, options).await;
+            #[cfg(not(unix))]
+            return Err(Trouble::Usage("--into needs the symbolic links of Unix"));
+        }
         let (span, command) = self.span_and_command()?;
         let mut watch = options.client()?.watch(span);
         if let Some(revision) = self.from_revision {
@@ -109,6 +136,12 @@ impl Watch {
             false => Ok((KeySpan::one(key.as_encoded_bytes()), command)),
         }
     }
+}
+
+fn parse_mode(text: &str) -> Result<u32, &'static str> {
+    let mode = u32::from_str_radix(text, 8).ok();
+    mode.filter(|mode| (0o400..=0o777).contains(mode))
+        .ok_or("expected three octal digits that let the owner read, such as 640")
 }
 
 fn formatted(options: &Options, item: WatchItem) -> Vec<u8> {

@@ -1,7 +1,7 @@
 //! The command of `kvctl watch KEY -- COMMAND`, which runs once for each change.
 
 use std::ffi::OsString;
-use std::process::Stdio;
+use std::process::{ExitStatus, Stdio};
 
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
@@ -20,8 +20,7 @@ use crate::running::{self, Running};
 pub(super) async fn run(mut watch: Items, line: &[OsString], options: &Options) -> Result<Outcome, Trouble> {
     let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
     let (mut changes, mut waiting) = (Changes::default(), Vec::new().into_iter());
-    let mut is_stopping = false;
-    while !is_stopping {
+    loop {
         let Some(Change { key, revision, value }) = waiting.next() else {
             let item = tokio::select! {
                 biased;
@@ -43,21 +42,31 @@ pub(super) async fn run(mut watch: Items, line: &[OsString], options: &Options) 
         let mut input = running.child.stdin.take().expect("standard input is a pipe");
         // The command need not read its input, so the result of the write is ignored.
         let writing = tokio::spawn(async move { input.write_all(&value.unwrap_or_default()).await });
-        let status = loop {
-            tokio::select! {
-                ended = running.wait() => break ended?,
-                asked = signals.next() => {
-                    running.pass_on(asked);
-                    is_stopping = true;
-                }
-            }
-        };
+        let ended = wait(&mut running, &mut signals).await?;
         writing.abort();
-        if !status.success() && !is_stopping {
+        let Some(status) = ended else { break };
+        if !status.success() {
             eprintln!("kvctl: the command failed for revision {revision} ({status}); the watch continues");
         }
     }
     Ok(Outcome::Done)
+}
+
+/// Waits for the end of the command, and passes signals on to it. Returns `None` if a signal has come.
+pub(super) async fn wait(
+    running: &mut Running,
+    signals: &mut Signals,
+) -> Result<Option<ExitStatus>, Trouble> {
+    let mut is_stopping = false;
+    loop {
+        tokio::select! {
+            ended = running.wait() => return Ok(Some(ended?).filter(|_| !is_stopping)),
+            asked = signals.next() => {
+                running.pass_on(asked);
+                is_stopping = true;
+            }
+        }
+    }
 }
 
 /// Returns the key as the value of an environment variable, which can not contain a zero byte.
