@@ -10,7 +10,7 @@ use crate::commands::access::{
     AuthArguments, CertificateArguments, LimitArguments, QuotaArguments, RoleArguments, TokenArguments,
     UserArguments, WhoAmI,
 };
-use crate::commands::backups::{ArchiveArguments, Backup, Export, Import};
+use crate::commands::backups::{ArchiveArguments, Backup, Export, Import, SyncArguments};
 use crate::commands::cluster::{
     ClusterVersionArguments, MemberArguments, ScrubArguments, Status, TopArguments,
 };
@@ -38,6 +38,7 @@ Exit codes:
   5  the outcome of the write is unknown: read the key (or list the members)
      before trying again; or the lock was lost while the command ran; or
      an undo stopped halfway
+  sync also exits with 4 if --check finds drift, and with 5 if it stops midway.
   lock returns the exit code of its command, if that ran to its end.";
 
 /// Command-line client of raftkv, a distributed key-value store
@@ -75,6 +76,7 @@ pub(crate) enum Command {
     Archive(ArchiveArguments),
     Export(Export),
     Import(Import),
+    Sync(SyncArguments),
     Migrate(Migrate),
     Member(MemberArguments),
     ClusterVersion(ClusterVersionArguments),

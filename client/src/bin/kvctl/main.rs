@@ -82,6 +82,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
         Command::Archive(archive) => Box::pin(archive.run(options)),
         Command::Export(export) => Box::pin(export.run(options)),
         Command::Import(import) => Box::pin(import.run(options)),
+        Command::Sync(sync) => Box::pin(sync.run(options)),
         Command::Migrate(migrate) => Box::pin(migrate.run(options)),
         Command::Certificate(certificate) => return certificate.run(options),
         Command::Token(token) => Box::pin(token.run(options)),

@@ -6,12 +6,15 @@ mod copies;
 mod daily;
 mod every_day;
 mod help;
+mod if_absent;
 mod input;
 mod passwords;
 mod preview;
 mod several_clusters;
 mod signals;
+mod sync;
 mod usage;
+mod watch_into;
 
 use raftkv_harness::{Cluster, Kvctl, ok};
 use serde_json::{Value, json};

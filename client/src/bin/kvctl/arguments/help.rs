@@ -7,7 +7,10 @@ pub(crate) const LAYOUT: HelpLayout = HelpLayout {
         ("Keys", "get ls du set delete edit watch increment txn"),
         ("History", "history diff undo"),
         ("Leases and locks", "lease lock elect"),
-        ("Backups and migration", "backup archive export import migrate"),
+        (
+            "Backups and migration",
+            "backup archive export import sync migrate",
+        ),
         ("Cluster", "status top member cluster-version scrub"),
         (
             "Users and security",

@@ -64,6 +64,10 @@ impl KeyFiles {
     pub(super) fn keys(&self) -> Result<SecretKeys, Trouble> {
         SecretKeys::read(&self.key_file).map_err(usage)
     }
+
+    pub(super) fn paths(&self) -> &[PathBuf] {
+        &self.key_file
+    }
 }
 
 fn usage(error: KeyError) -> Trouble {

@@ -10,6 +10,7 @@ mod preview;
 mod record;
 mod source;
 mod survey;
+pub(super) mod whole;
 mod writer;
 
 use std::io::{self, IsTerminal};
@@ -175,15 +176,20 @@ impl Import {
     }
 
     fn unreadable(&self, error: Unreadable) -> Trouble {
-        match error {
-            Unreadable::Io(source) => Trouble::ReadLines {
-                path: self.path().unwrap_or(Path::new("standard input")).to_owned(),
-                source,
-            },
-            Unreadable::Invalid { line, reason } => refused(format!(
-                r#"line {line} is not a record like {{"key":"a","value":"1"}}: {reason}"#
-            )),
-        }
+        unreadable(self.path(), error)
+    }
+}
+
+/// Describes the failure to read a file, or else standard input.
+fn unreadable(path: Option<&Path>, error: Unreadable) -> Trouble {
+    match error {
+        Unreadable::Io(source) => Trouble::ReadLines {
+            path: path.unwrap_or(Path::new("standard input")).to_owned(),
+            source,
+        },
+        Unreadable::Invalid { line, reason } => refused(format!(
+            r#"line {line} is not a record like {{"key":"a","value":"1"}}: {reason}"#
+        )),
     }
 }
 

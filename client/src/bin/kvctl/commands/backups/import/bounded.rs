@@ -81,7 +81,7 @@ impl<R: Read> Read for Measured<'_, R> {
 }
 
 /// The value of a field, without the content of arrays and objects, whose tree would take twenty times their size.
-/// Only `keys` stays in an object, for the end line of an export.
+/// An object keeps only the fields that the start line and the end line of an export need.
 pub(super) struct Shallow(pub(super) Value);
 
 impl<'de> Deserialize<'de> for Shallow {
@@ -130,7 +130,7 @@ impl<'de> Visitor<'de> for ShallowVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut kept = Map::new();
         while let Some((name, Shallow(value))) = map.next_entry::<String, _>()? {
-            if name == "keys" {
+            if matches!(&*name, "keys" | "prefix" | "prefix_base64") {
                 kept.insert(name, value);
             }
         }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
+
 use super::objects::{Object, Within, number};
-use super::record::Record;
+use super::record::{Record, take_bytes};
 use super::source::Source;
 use crate::commands::backups::export::{END, START, TTL};
 use crate::outcome::counted;
@@ -32,6 +34,8 @@ pub(super) struct Decoder {
     records: u64,
     /// Line at which an export starts whose end is still to come.
     open_export: Option<u64>,
+    /// The prefixes that the exports so far have recorded.
+    pub(super) prefixes: Vec<Bytes>,
     /// The first sign that records are missing.
     gap: Option<String>,
     /// True if the last object shows that the input was not cut off.
@@ -54,6 +58,7 @@ impl Decoder {
             is_doubtful: Source::Consul.has_encoded(sample),
             records: 0,
             open_export: None,
+            prefixes: Vec::new(),
             gap: None,
             has_end: false,
             has_more: false,
@@ -98,7 +103,9 @@ impl Decoder {
             return Err(format!("the listing ends with the error {error:?}"));
         }
         let is_start = object.field(START).is_object();
-        let gap = if is_start {
+        let gap = if let Some(start) = object.field(START).as_object() {
+            let prefix = take_bytes(&mut start.clone(), "prefix", Source::Raftkv);
+            self.prefixes.extend(prefix.unwrap_or_default());
             self.open_export.replace(object.line).map(lacks_end)
         } else if let Some(keys) = number(&object.field(END)["keys"]).map(|keys| keys as u64) {
             self.open_export = None;

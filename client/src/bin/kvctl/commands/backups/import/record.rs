@@ -56,7 +56,7 @@ impl Record {
 }
 
 /// Takes a field in the encoding of the source, or in base64 under the name with the suffix `_base64`.
-fn take_bytes(fields: &mut Fields, name: &str, source: Source) -> Result<Option<Bytes>, String> {
+pub(super) fn take_bytes(fields: &mut Fields, name: &str, source: Source) -> Result<Option<Bytes>, String> {
     let base64_name = format!("{name}_base64");
     let bytes = match (fields.remove(name), fields.remove(&base64_name)) {
         (None, None) => return Ok(None),
