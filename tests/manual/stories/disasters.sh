@@ -61,6 +61,8 @@ lost_keys() {
     prints green kvctl get app/colour
     succeeds kvctl set app/colour wrong
     eventually archive_has "$((revision + 2))"
+    # A link into the other machine stands in for the mount.
+    rm -rf raftkv-archive && ln -s "/proc/${pid[backup]}/root/var/lib/raftkv-archive" raftkv-archive
     follow "$section" 3
     follow "$section" 4
     prints green kvctl get app/colour
