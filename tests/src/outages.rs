@@ -109,8 +109,13 @@ impl Store {
         Store::start_adjusted(program, parent, |node, _| node.add_flags(more))
     }
 
-    /// Like [`Store::start`], but each node also serves clients with TLS, at [`Store::tls_port`].
-    pub(crate) fn start_with_tls(program: Program, parent: &Path, certificates: &Certificates) -> Store {
+    /// Like [`Store::start_with`], but each node also serves clients with TLS, at [`Store::tls_port`].
+    pub(crate) fn start_with_tls(
+        program: Program,
+        parent: &Path,
+        certificates: &Certificates,
+        flags: &[&str],
+    ) -> Store {
         let (addresses, certificate, key, more) = match program {
             Program::Raftkv(_) => ("--http", "--tls-cert", "--tls-key", &["--tls-peers", "off"][..]),
             Program::Etcd(_) => ("--listen-client-urls", "--cert-file", "--key-file", &[][..]),
@@ -125,7 +130,7 @@ impl Store {
                 key,
                 &certificates.path("node.key"),
             ]);
-            node.add_flags(more);
+            node.add_flags(&[more, flags].concat());
         })
     }
 

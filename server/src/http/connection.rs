@@ -3,6 +3,7 @@
 
 use std::future::{pending, poll_fn};
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::ops::DerefMut;
 use std::pin::{Pin, pin};
@@ -19,6 +20,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use hyper_util::server::graceful::GracefulConnection;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -104,6 +106,7 @@ impl Connection {
             transfer: transfer.clone(),
             ahead: None,
             last_byte: Instant::now(),
+            is_new: true,
             filter: AuthorityFilter::default(),
             silence: self.longest_silence.map(Silence::new),
         });
@@ -322,6 +325,8 @@ struct NotedStream {
     ahead: Option<u8>,
     /// When HTTP/1 has last received something.
     last_byte: Instant,
+    /// No read has emptied the socket yet.
+    is_new: bool,
     filter: AuthorityFilter,
     silence: Option<Silence>,
 }
@@ -379,12 +384,16 @@ impl NotedStream {
             Poll::Ready(read) => read?,
         }
         if buffer.filled().len() == before {
-            self.activity.silence_before_end.get_or_init(|| {
-                let in_socket = self.stream.get_ref().tcp().and_then(system::since_last_data);
-                self.last_byte.elapsed().max(in_socket.unwrap_or_default())
-            });
+            self.note_end();
         }
         Ok(true)
+    }
+
+    fn note_end(&self) {
+        self.activity.silence_before_end.get_or_init(|| {
+            let in_socket = self.stream.get_ref().tcp().and_then(system::since_last_data);
+            self.last_byte.elapsed().max(in_socket.unwrap_or_default())
+        });
     }
 
     /// Checks during a write or an endless answer whether the client has ended its input; hyper does not read then.
@@ -403,14 +412,24 @@ impl NotedStream {
         Ok(())
     }
 
-    /// Continues a read of HTTP/1, so that an end of the input which has arrived is known before the request runs. It costs no
-    /// system call, because the runtime knows when a socket is empty.
+    /// Continues a read of HTTP/1, so that an end of the input which has arrived is known before the request runs. The runtime
+    /// knows when a socket is empty or closed. Only a new socket has had no event yet, and needs a system call.
     fn read_on(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> io::Result<()> {
         self.last_byte = Instant::now();
         while buffer.remaining() > 0
             && self.activity.silence_before_end.get().is_none()
             && self.read_arrived(context, buffer)?
         {}
+        if buffer.remaining() > 0
+            && std::mem::take(&mut self.is_new)
+            && let Some(tcp) = self.stream.get_ref().tcp()
+        {
+            match SockRef::from(tcp).peek(&mut [MaybeUninit::uninit()]) {
+                Ok(0) => self.note_end(),
+                Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error),
+                Ok(_) | Err(_) => {}
+            }
+        }
         Ok(())
     }
 }

@@ -81,7 +81,13 @@ pub struct Cell {
 pub fn run(row: Row, program: Program, parent: &Path) -> Vec<Cell> {
     let directory = tempfile::tempdir_in(parent).expect("a temporary directory");
     let certificates = Certificates::make(&directory.path().join("tls"));
-    let mut store = Store::start_with_tls(program, directory.path(), &certificates);
+    // A client that vanishes must reach this leader before it steps down, also on a busy machine.
+    let flags = match (row, &program) {
+        (Row::CutOffLeader, Program::Raftkv(_)) => &["--election-timeout-ms", "4000"][..],
+        (Row::CutOffLeader, Program::Etcd(_)) => &["--election-timeout", "4000"],
+        _ => &[],
+    };
+    let mut store = Store::start_with_tls(program, directory.path(), &certificates, flags);
     let leader = store.wait_for_leader();
     let (follower, healthy) = ((leader + 1) % NODES, (leader + 2) % NODES);
     let (sick, called) = match row {

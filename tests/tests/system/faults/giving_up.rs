@@ -126,6 +126,21 @@ fn a_paused_node_drops_the_writes_of_the_http_api_that_were_given_up() {
     assert_eq!(cluster.get(0, "k").body["value"], "first");
 }
 
+/// Its client may have vanished, and its key may have expired.
+#[test]
+fn a_pause_counts_against_the_time_out_of_a_write_with_an_idempotency_key() {
+    let cluster = start_nodes_with(1, &["--request-timeout-ms", "1500"]);
+    cluster.node(0).pause();
+    let mut waiting = sent(&cluster, 0, "Idempotency-Key: a\r\nConnection: close\r\n");
+    waiting.set_read_timeout(Some(TIMEOUT * 4)).unwrap();
+    waiting.peek(&mut [0]).unwrap_err();
+    cluster.node(0).resume();
+    waiting.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut answer = String::new();
+    waiting.read_to_string(&mut answer).unwrap();
+    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
+}
+
 /// The node needs longer for these connections than it lets writes wait after a pause.
 #[test]
 #[cfg(target_os = "linux")]
