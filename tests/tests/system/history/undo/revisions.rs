@@ -222,3 +222,22 @@ fn only_the_change_of_a_client_that_cannot_be_put_back_is_a_failure() {
     check(deleted, "f:expired!");
     check(overwritten, "g:expired!");
 }
+
+#[test]
+fn revisions_that_have_changed_none_of_the_keys_are_no_success() {
+    let cluster = start_nodes(1);
+    for value in ["good", "bad", "bad"] {
+        cluster.set(0, "k", value);
+    }
+    for (arguments, named) in [
+        ("3 4", r#"the key "4""#),
+        ("3 --prefix typo/", "typo/"),
+        ("4", "the same value"),
+    ] {
+        let undone = shell(&cluster, &format!("kvctl undo --revision {arguments} --apply"));
+        assert!(
+            undone.code == Some(1) && undone.stderr.contains(named),
+            "{undone:?}"
+        );
+    }
+}

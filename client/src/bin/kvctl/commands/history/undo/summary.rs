@@ -1,10 +1,11 @@
 //! The end of the output of an undo: its totals, what it has left out, and the next command.
 
-use raftkv_client::{ErrorCode, KeySpan, Revision};
+use raftkv_client::{ErrorCode, KeySpan, Revision, Revisions};
 use serde_json::{Value, json};
 
 use super::{Changes, Run};
 use crate::outcome::{Outcome, Trouble};
+use crate::output::escape::in_quotes;
 use crate::output::{self, Format, advice, spans};
 
 impl Run<'_> {
@@ -21,7 +22,16 @@ impl Run<'_> {
             }
             Err(trouble) => Err(trouble),
             Ok(()) if self.totals.unrestored > 0 => Ok(Outcome::ConditionFailed),
+            Ok(()) if self.revisions_without_changes().is_some() => Ok(Outcome::NotFound),
             Ok(()) => Ok(Outcome::Done),
+        }
+    }
+
+    /// The listed revisions, if they have changed none of the covered keys. The user then meant something else.
+    fn revisions_without_changes(&self) -> Option<&Revisions> {
+        match &self.changes {
+            Changes::Listed(revisions) if self.totals.keys == 0 => Some(revisions),
+            Changes::Listed(_) | Changes::Between(..) => None,
         }
     }
 
@@ -73,7 +83,19 @@ impl Run<'_> {
 
     fn report_effect(&self) {
         let (arguments, totals) = (self.arguments, &self.totals);
-        if totals.first_written.is_none() {
+        if let Some(revisions) = self.revisions_without_changes() {
+            let keys = match (&arguments.compared.key, &arguments.compared.prefix) {
+                (Some(key), _) => format!("the key {}", in_quotes(key.as_encoded_bytes())),
+                (None, Some(prefix)) => {
+                    format!("a key with the prefix {}", in_quotes(prefix.as_encoded_bytes()))
+                }
+                (None, None) => "a key that this undo covers".to_owned(),
+            };
+            eprintln!(
+                "kvctl: nothing to undo: revision {revisions} did not change {keys}. A write of the same value is no change, \
+                 and `kvctl history` shows the earlier ones"
+            );
+        } else if totals.first_written.is_none() {
             eprintln!("kvctl: nothing was changed");
         } else if arguments.apply {
             let effect = totals.effect("restored", "deleted");

@@ -11,6 +11,8 @@ pub(super) struct Totals {
     /// The revisions of `--to` and `--until`.
     pub(super) interval: (u64, u64),
     pub(super) revision: u64,
+    /// All keys that the revisions have changed, whatever becomes of them.
+    pub(super) keys: u64,
     pub(super) restored: u64,
     pub(super) deleted: u64,
     /// The keys that are not put back, and those of them that have changed again.
@@ -27,6 +29,7 @@ impl Totals {
     pub(super) fn add(&mut self, page: &UndoPage) {
         (self.interval, self.revision) = ((page.to.0, page.until.0), page.revision.0);
         (self.is_atomic, self.limited_to) = (page.is_atomic, page.limited_to.clone());
+        self.keys += page.keys.len() as u64;
         self.unrestored += page.unrestored.len() as u64;
         for (difference, action) in &page.keys {
             self.restored += u64::from(*action == UndoAction::Restore);
