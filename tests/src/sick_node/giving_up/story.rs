@@ -179,7 +179,9 @@ impl Story {
     pub(super) async fn continue_elsewhere(&mut self) {
         let trusty = &self.trusty;
         match self.kind {
-            Kind::Put | Kind::LargePuts => drop(trusty.call::<Done>(PUT.0, &self.put("new".into())).await),
+            Kind::Put | Kind::LargePuts => {
+                trusty.call::<Done>(PUT.0, &self.put("new".into())).await;
+            }
             Kind::Lock => {}
             Kind::Wait => {
                 let (channel, lock) = (trusty.0.clone(), self.lock());
@@ -192,7 +194,9 @@ impl Story {
                 trusty.call::<Done>(UNLOCK.0, &self.unlock).await;
                 trusty.call::<Done>(LOCK.0, &self.lock()).await;
             }
-            Kind::Campaign => drop(trusty.call::<Done>(CAMPAIGN.0, &self.campaign("new")).await),
+            Kind::Campaign => {
+                trusty.call::<Done>(CAMPAIGN.0, &self.campaign("new")).await;
+            }
         }
     }
 

@@ -84,14 +84,14 @@ fn beside_etcd() {
 
 /// Sends a write of the HTTP API on a new connection.
 fn sent(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).unwrap();
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.node(node).http_port())).expect("a connection");
     let body = r#"{"key":"k","value":"late"}"#;
     let length = body.len();
     write!(
         stream,
         "POST /set HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {length}\r\n\r\n{body}"
     )
-    .unwrap();
+    .expect("a connection");
     stream
 }
 
@@ -99,14 +99,14 @@ fn sent(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
 /// with the call.
 fn given_up(cluster: &Cluster, node: usize, fields: &str) -> TcpStream {
     let stream = sent(cluster, node, fields);
-    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    stream.peek(&mut [0]).unwrap_err();
-    stream.shutdown(Shutdown::Write).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a connection");
+    stream.peek(&mut [0]).expect_err("no answer");
+    stream.shutdown(Shutdown::Write).expect("a connection");
     stream
 }
 
 fn assert_unanswered(mut stream: TcpStream) {
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).expect("a connection");
     let mut answer = String::new();
     let _ = stream.read_to_string(&mut answer);
     assert_eq!(answer, "");

@@ -30,6 +30,7 @@ pub enum Hop {
 
 /// Result of a forwarded request.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "nearly each outcome is an answer")]
 pub enum ForwardOutcome {
     /// The other node answered.
     Answered(Response),
