@@ -5,11 +5,13 @@ use raftkv_core::internal::Input;
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Answer, Command, Compare, ErrorCode, Keys, Op, OpResult, Previous, Relation, Request, Shape, Test, Txn,
+    Answer, Command, Compare, ErrorCode, Keys, Lifetime, Op, OpResult, Previous, Relation, Request, Shape,
+    Test, Txn,
 };
 
 use super::steps::{
-    Cluster, Moves, code, config, hashes_agree, installs, put, tiny, write_many, write_request,
+    Cluster, Moves, code, config, hashes_agree, installs, put, put_with_ttl, tiny, with_lease, write_many,
+    write_request,
 };
 
 const KEYS: Keys<'_> = Keys::Range {
@@ -146,4 +148,45 @@ fn a_node_that_got_a_snapshot_does_the_same_as_the_others() {
     ask_many(&mut cluster, lagging, 3);
     assert!(installs(&cluster, lagging) > 0, "it lagged too far for the log");
     cluster.run_until("all nodes have the same state", hashes_agree);
+}
+
+/// A time to live that ends before the leader writes its next tick, so that the next write carries the expiry.
+const SHORT_TTL_MS: u64 = 5;
+
+/// Puts a key if a range is empty. The range ends where it begins.
+fn put_behind_an_empty_range(lifetime: Lifetime) -> Request {
+    let (from, to) = (b"key", Some(&b"key"[..]));
+    write_request(&Command::Txn(Txn {
+        compare: vec![Compare {
+            keys: Keys::Range { from, to },
+            test: Test::Absent,
+        }],
+        then: vec![Op::Put {
+            key: b"new",
+            value: b"v",
+            lifetime,
+            previous: Previous::Unwanted,
+        }],
+        otherwise: Vec::new(),
+    }))
+}
+
+#[test]
+fn a_transaction_with_an_empty_range_follows_the_expiry_of_a_key() {
+    let mut cluster = Cluster::ready(90);
+    let leader = cluster.leader().expect("a leader");
+    let first = cluster.call(leader, put_with_ttl("brief", "v", Some(SHORT_TTL_MS)));
+    cluster.run_for(Duration::from_millis(2 * SHORT_TTL_MS));
+    let second = cluster.call(leader, put_behind_an_empty_range(Lifetime::Unlimited));
+    assert_eq!(code(&second), None);
+    assert_eq!(second.header.revision.0, first.header.revision.0 + 2);
+    cluster.run_until("all nodes have the same state", hashes_agree);
+}
+
+#[test]
+fn a_transaction_with_an_empty_range_puts_no_key_on_an_expired_lease() {
+    let (mut cluster, leader, id) = with_lease(91, SHORT_TTL_MS);
+    cluster.run_for(Duration::from_millis(2 * SHORT_TTL_MS));
+    let answer = cluster.call(leader, put_behind_an_empty_range(Lifetime::Lease(id)));
+    assert_eq!(code(&answer), Some(ErrorCode::LeaseNotFound));
 }

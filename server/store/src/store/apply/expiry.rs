@@ -9,7 +9,7 @@ use raftkv_raft::{Entry, EntryKind, Index};
 
 use super::lookup::KEYS_PER_LOOKUP;
 use super::machine::{Store, decoded};
-use super::ranges::ranges_of;
+use super::ranges::names_ranges;
 use crate::store::base::BaseView;
 use crate::store::effects::kind;
 use crate::store::error::StoreError;
@@ -73,7 +73,7 @@ impl Store {
             && !self.is_within_entry()
             && deadlines.any(|deadline_us| deadline_us <= self.log_time_of(entry))
             && entry.kind == EntryKind::Command
-            && (!ranges_of(&entry.payload).is_empty() || self.is_wide(&decoded(entry)))
+            && (names_ranges(&entry.payload) || self.is_wide(&decoded(entry)))
     }
 
     /// Expires keys, each in its own transaction.

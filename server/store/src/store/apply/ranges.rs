@@ -14,6 +14,7 @@
 use bytes::Bytes;
 use raftkv_protocol::internal::{Part, decode_inner};
 use raftkv_protocol::{Command, ErrorCode, Failure, KeySpan, Keys, Op, decode_command};
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{Entry, Index};
 
 use super::machine::Store;
@@ -283,6 +284,12 @@ impl Rewritten {
         let deleted = KeySpan::joined(deleted).into_iter().map(KeyRange::from).collect();
         Rewritten { deleted, kept }
     }
+}
+
+/// Returns whether a command waits for its ranges. It also does if they all end before they begin, and so hold no key.
+pub(super) fn names_ranges(command: &[u8]) -> bool {
+    planted!("empty_range_planned_before_the_expiry" => return !ranges_of(command).is_empty());
+    !named_in(command).is_empty()
 }
 
 /// Ranges as written in the command.
