@@ -301,7 +301,12 @@ impl World {
         let (node, cause) = (machine.node()?, machine.fence_cause());
         let has_log = self.branches().has_log(machine.slot);
         let is_twin = |other: &&Machine| other.slot != machine.slot && other.identity == machine.identity;
-        if machine.votes() && nodes.iter().any(|other| is_twin(other) && other.votes()) {
+        // A copy learns what it is only from other nodes. If all that it lists have moved, it can only wait for a leader.
+        let takes_part = |one: &Machine| {
+            let meets = |other: &&Machine| other.slot != one.slot && (one.lists(other) || other.lists(one));
+            one.votes() && (one.is_ready(self.now) || nodes.iter().any(meets))
+        };
+        if takes_part(machine) && nodes.iter().any(|other| is_twin(other) && takes_part(other)) {
             return Some("takes part beside another process with its identity");
         }
         let mut members = nodes
