@@ -323,8 +323,9 @@ impl Writes {
             self.admit(core, now, flush, out);
             return forwarded;
         }
+        // This node has just stopped leading. Raft reports the reason in this poll, and that decides about the queued writes.
         if !self.admission.is_empty() {
-            self.stepped_down();
+            return forwarded;
         }
         if self.fresh.is_empty() && (self.parked.is_empty() || core.raft.leader().is_none()) {
             return forwarded;
