@@ -6,7 +6,7 @@ use raftkv_protocol::{
     BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, Previous, Request, Test, Txn,
 };
 
-use super::steps::{Cluster, Moves, code, from, get, put, two_sites, write_request};
+use super::steps::{Cluster, Moves, code, from, get, put, transfer, two_sites, write_request};
 
 fn range() -> Request {
     range_then(Vec::new())
@@ -96,7 +96,7 @@ fn a_follower_that_applies_nothing_delays_only_large_shares_and_not_for_long() {
 }
 
 #[test]
-fn writes_that_wait_for_their_turn_go_to_the_next_leader() {
+fn reading_transactions_that_wait_for_their_turn_go_to_the_next_leader() {
     let mut cluster = Cluster::ready(3);
     let leader = cluster.leader().expect("a leader");
     cluster.isolate(leader);
@@ -104,6 +104,18 @@ fn writes_that_wait_for_their_turn_go_to_the_next_leader() {
     cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
     cluster.rejoin(leader);
     assert_eq!(code(&cluster.wait(tokens[1])), None);
+}
+
+#[test]
+fn writes_that_wait_for_their_turn_follow_a_transfer_of_the_leadership() {
+    let mut cluster = Cluster::ready(3);
+    let leader = cluster.leader().expect("a leader");
+    cluster.silence_base(leader);
+    let tokens = [(); 2].map(|()| cluster.ask(leader, range_with_a_write()));
+    assert_eq!(cluster.node(leader).backlog(cluster.now).queued_writes, 1);
+    cluster.ask(leader, transfer(None));
+    assert_eq!(code(&cluster.wait(tokens[1])), None);
+    assert_ne!(cluster.leader(), Some(leader));
 }
 
 #[test]

@@ -149,7 +149,9 @@ impl Writes {
     pub(crate) fn end_queued(&mut self, core: &Core, out: &mut Outbox) {
         planted!("queued_write_outlasts_its_leader" => return);
         let message = Reason::lost_by_leader("this write was still waiting for its turn");
-        for write in self.admission.take(|write| !renewals::is_renewal(write)) {
+        // A late renewal or read harms nobody, so those go to the next leader.
+        let can_harm = |write: &WaitingWrite| !renewals::is_renewal(write) && !write.command.only_reads();
+        for write in self.admission.take(can_harm) {
             out.answer(write.ticket, core.refusal(ErrorCode::NoLeader, &message));
         }
     }
