@@ -135,7 +135,7 @@ fn each_reader_of_a_single_node_gives_up_the_damage_that_it_meets() {
             );
         }),
         (events, |cluster| flush(cluster, 0)),
-        (events, |cluster| refused(cluster, "diff --prefix k --from 3")),
+        (events, |cluster| refused(cluster, "diff --prefix k --from 4")),
         (flip_replaced_value, |cluster| {
             let file = cluster.directory().join("incomplete");
             let printed = cluster.kvctl().run(&["backup", file.to_str().expect("a text")]);
