@@ -601,6 +601,10 @@ pub const MUTANTS: &[(&str, &str)] = &[
         "another command with a used idempotency key receives the answer of the first one",
     ),
     (
+        "empty_range_planned_before_the_expiry",
+        "a transaction whose ranges are all empty does not see what expires with its entry",
+    ),
+    (
         "expired_lease_leaves_its_keys",
         "a lease that expires deletes no keys",
     ),
