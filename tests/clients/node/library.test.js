@@ -243,7 +243,7 @@ test('each view keeps its state through later changes', async () => {
   for (const [view, expected] of states) {
     assert.deepEqual(keys.map(key => view.get(key)?.text), keys.map(key => expected.get(key)));
     assert.deepEqual(new Map([...view.records].map(([key, record]) => [key, record.text])), expected);
-    assert.equal(structuredClone(view).records.size, expected.size);
+    assert.equal(globalThis.structuredClone(view).records.size, expected.size);
   }
   assert.throws(() => states[0][0].get('outside'), TypeError);
 });
