@@ -242,7 +242,9 @@ mod tests {
 
     /// A receiver that never cancels.
     fn connection() -> Origin {
-        let (answers, client) = (mpsc::unbounded_channel().0, String::new());
+        let ((answers, received), client) = (mpsc::unbounded_channel(), String::new());
+        // A closed queue would cancel the writes.
+        std::mem::forget(received);
         Origin::Call(Recipient::Queue(
             Arc::new(AnswerQueue { answers, client }),
             RequestId(1),

@@ -40,6 +40,12 @@ pub(in crate::store) struct Window<'r> {
 }
 
 impl<'r> Window<'r> {
+    /// Returns whether the window has passed revisions below `to`, and has found no event in them.
+    #[cfg(any(test, feature = "simulation"))]
+    pub(in crate::store) fn is_gap(&self, to: Revision) -> bool {
+        self.effort == 0 && self.after < to
+    }
+
     /// An empty window that ends at revision `to`.
     pub(in crate::store) fn ending_at(to: Revision, range: &'r KeyRange, most: usize) -> Window<'r> {
         Window {

@@ -53,7 +53,7 @@ impl<F: DiskFile, V: BaseView> Gathering<'_, F, V> {
                 self.fill(&mut window, range, &mut spent)?;
             }
             let before = Revision(to.0 - 1);
-            planted!("changes_of_a_range_searched_in_a_gap" if window.effort == 0 && window.after < to => return Ok(beginning_at(before)));
+            planted!("changes_of_a_range_searched_in_a_gap" if window.is_gap(to) => return Ok(beginning_at(before)));
             if window.after == to {
                 let rest = KeyRange {
                     from: std::mem::take(&mut first).max(range.from.clone()),
