@@ -92,9 +92,9 @@ mod tests {
         let mut detector = PauseDetector::starting(Time(0), &config());
         let unread_ms =
             |detector: PauseDetector, millis: u64| detector.unread_for(Time(millis * 1000)).as_millis();
-        assert_eq!([250, 1000].map(|millis| unread_ms(detector, millis)), [0, 1000]);
+        assert_eq!([200, 1000].map(|millis| unread_ms(detector, millis)), [0, 1000]);
         detector.look(Time(1_000_000), &config());
-        assert_eq!([1100, 1200].map(|millis| unread_ms(detector, millis)), [1100, 0]);
+        assert_eq!([1050, 1100].map(|millis| unread_ms(detector, millis)), [1050, 0]);
     }
 
     #[test]
