@@ -59,10 +59,11 @@ async def the_undo_of_revisions_reports_what_it_cannot_put_back_and_can_be_taken
     last = await t.write({"b": None})
     assert await client.undo_revisions(revisions=f"{first},{last}", prefix=t.key("b")) == [[], "", True, False]
 
-    unrestored, written, *_ = await client.undo_revisions(revisions=f"{first},{last}", apply=True)
+    # Another trial stops its prefix with a rate limit, which would refuse a read of all keys.
+    unrestored, written, *_ = await client.undo_revisions(revisions=f"{first},{last}", prefix=t.prefix, apply=True)
     assert unrestored == [t.key("leased")]
     assert await t.read() == {"a": "good", "b": "good", "other": "kept"}
-    await client.undo_revisions(revisions=written, apply=True)
+    await client.undo_revisions(revisions=written, prefix=t.prefix, apply=True)
     assert await t.read() == {"a": "bad", "other": "kept"}
 
 
