@@ -38,7 +38,7 @@ async def the_undo_of_a_key_takes_back_its_last_change_once(t: Trial) -> None:
 
     last = str(await t.write({"a": "fourth"}))
     t.proxy.lose_answers_to, earlier = "/v1/undo", t.proxy.count("/v1/undo")
-    undoing = client.undo_revisions(revisions=last, apply=True)
+    undoing = client.undo_revisions(revisions=last, prefix=t.prefix, apply=True)
     await until(is_undone)
     t.proxy.heal()
     await undoing
