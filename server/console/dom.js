@@ -157,7 +157,10 @@ export function announce(text, offer) {
   const reports = document.getElementById('announcement');
   reports.prepend(message);
   reports.scrollTop = 0;
-  if (!offer) setTimeout(() => message.remove(), 6000);
+  if (offer) return;
+  // The list can scroll, so the keyboard must reach each message.
+  message.tabIndex = 0;
+  setTimeout(() => keepingFocus(message, () => message.remove()), 6000);
 }
 
 export const clearAnnouncements = () => fill(document.getElementById('announcement'));
