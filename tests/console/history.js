@@ -43,6 +43,16 @@ export default () => {
     assert.equal(await node.value('past'), valueAt(1));
   });
 
+  it('the history of a key offers the undo at the write that has changed it', async test => {
+    const node = await sharedNode();
+    const revisions = [];
+    for (const value of ['good', 'bad', 'bad']) revisions.push(await node.set('repeated', value));
+    const ui = await open(test, node, 'keys?prefix=repeated&key=repeated');
+    await ui.click(`Undo revision ${revisions[1]}`);
+    await ui.confirm('Apply');
+    assert.equal(await node.value('repeated'), 'good');
+  });
+
   it('the undo of a prefix keeps a key that changed after the preview', async test => {
     const [node] = await startNodes(1);
     await node.set('undo/changed', 'old');

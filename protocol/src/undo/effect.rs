@@ -91,13 +91,19 @@ pub(super) enum Verdict {
     UnrestoredIfAlive(LeaseId),
 }
 
+/// Returns whether the difference is a deletion by the key's own time to live.
+pub(super) fn has_expired(difference: &Difference) -> bool {
+    difference.change.record.is_none() && difference.change.remaining_ms == Some(0)
+}
+
 /// Decides about a key that has the state `current`.
 pub(super) fn judge(difference: &Difference, current: State<'_>, options: UndoOptions) -> Verdict {
     let (before, after) = (State::before(difference), State::after(difference));
-    let has_changed = !current.has_content_of(after);
-    let has_expired = after.record.is_none() && difference.change.remaining_ms == Some(0);
+    // An expiry belongs to the change that has set the time to live.
+    let has_run_out = current.record.is_none() && after.remaining_ms == Some(0);
+    let has_changed = !current.has_content_of(after) && !has_run_out;
     let skipped = |action| UndoEffect {
-        is_unrestored: !has_expired,
+        is_unrestored: !has_expired(difference),
         ..UndoEffect::of(action)
     };
     let came_with_lease = before.record.is_none() && after.lease().is_some();

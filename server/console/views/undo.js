@@ -79,6 +79,7 @@ function forecast({ prefix_base64 }, run) {
   return [
     h('p', `This ${totals(run, ['restores', 'deletes'])}.`,
       prefix_base64 && [' It covers only the keys that begin with ', keyText(atob(prefix_base64))]),
+    !run.effects.length && h('div.notice.info', 'These keys have not changed. If a write has repeated their values, undo the earlier one.'),
     run.limited && h('div.notice.info', 'This covers only the keys that you may read and write.'),
     run.atomic === false && h('div.notice.info', 'This needs several transactions, so other clients can see it half done.'),
     lost.length > 0 && h('div.notice.warn', `${count(lost.length, 'key')} cannot be put back.`),

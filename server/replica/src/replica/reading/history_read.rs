@@ -85,6 +85,7 @@ impl HistoryRead {
             true => Err(future(at, current)),
             false => Ok(at),
         };
+        let to = existing(request.to.unwrap_or(current))?;
         let query = match request.subject.clone() {
             HistorySubject::Key(key) => HistoryQuery::Key(key),
             HistorySubject::Changes(span) => HistoryQuery::Changes {
@@ -106,7 +107,7 @@ impl HistoryRead {
         };
         Ok(HistoryWanted {
             query,
-            to: existing(request.to.unwrap_or(current))?,
+            to,
             oldest_kept: core.store.oldest_kept(),
             max_items: request.limit.min(MAX_PAGE_CHANGES),
         })

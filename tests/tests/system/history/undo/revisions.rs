@@ -57,7 +57,7 @@ fn a_wrong_request_is_refused_with_the_fix() {
     cluster.set(0, "k", "v");
     for (body, reason) in [
         (json!({"revisions": "2-"}), "such as 7,9-12"),
-        (json!({"revisions": "2,9"}), "does not exist yet"),
+        (json!({"revisions": "2,9"}), "revision 9 does not exist yet"),
         (json!({"revisions": "2,".repeat(10_000) + "2"}), "split the list"),
         (json!({"revisions": "2", "to_revision": 1}), "give either"),
         (json!({"revisions": "2", "until_revision": 2}), "give either"),
@@ -240,4 +240,27 @@ fn revisions_that_have_changed_none_of_the_keys_are_no_success() {
             "{undone:?}"
         );
     }
+}
+
+#[test]
+fn the_undo_of_a_key_that_has_expired_takes_back_the_write_that_made_it_expire() {
+    let cluster = start_nodes(1);
+    let kvctl = |line: &str| shell(&cluster, &format!("kvctl {line}"));
+    for key in ["leased", "timed"] {
+        cluster.set(0, key, "permanent");
+    }
+    let lease = lease(&cluster);
+    set(&cluster, "leased", "mistake", lease.clone());
+    ok(kvctl(&format!(
+        "lease revoke {}",
+        lease["lease"].as_str().expect("an id")
+    )));
+    ok(kvctl("set timed mistake --ttl 1s"));
+    eventually("the expiry", || cluster.get(0, "timed").status == 404);
+
+    assert_eq!(ok(kvctl("undo timed --apply")), "restore timed\n");
+    // The history does not tell the end of a lease from a client's delete.
+    assert_eq!(kvctl("undo leased --apply").code, Some(4));
+    ok(kvctl("undo leased --force --apply"));
+    assert_eq!(all_keys(&cluster), "leased=permanent timed=permanent ");
 }
