@@ -23,8 +23,8 @@ pub enum ArchiveRequest {
     Begin(Source),
     /// Ends a backup whose remaining parts contain only history. Has the token of the next piece.
     SkipHistory(Bytes),
-    /// Reads changes. The piece is an encoded [`ChangePage`].
-    Changes(ChangesRequest),
+    /// The request of archivers up to release 0.5, which is refused. It keeps its number.
+    Retired(ChangesRequest),
     /// Tells the members how far the archive reaches, for their warnings and metrics. The piece is empty.
     Report {
         /// The archived history.
@@ -33,13 +33,11 @@ pub enum ArchiveRequest {
         time_us: u64,
     },
     /// Begins a backup of what the node has applied, without a leader. It can lack acknowledged writes, so it is
-    /// for operators, and no archiver sends it. It is here because only this type can grow.
+    /// for operators, and no archiver sends it.
     BeginStale,
-    /// Like [`ArchiveRequest::Changes`]. The piece is an encoded `OwnedPage`. The variant is unstable.
-    #[doc(hidden)]
-    OwnedChanges(ChangesRequest),
-    /// Reads the leases after this one. The piece is an encoded `LeasePage`. The variant is unstable.
-    #[doc(hidden)]
+    /// Reads changes. The piece is an encoded [`OwnedPage`](crate::internal::OwnedPage).
+    Changes(ChangesRequest),
+    /// Reads the leases after this one. The piece is an encoded [`LeasePage`](crate::internal::LeasePage).
     LeasesAfter(LeaseId),
 }
 

@@ -21,7 +21,7 @@ pub use rate_limit::{
     LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
 };
 
-use crate::internal::{ExtensionAnswer, ExtensionRequest, Holdings, HoldingsQuestion};
+use crate::internal::{Holdings, HoldingsQuestion};
 use crate::{Grouping, KeySpan, Top};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
@@ -49,7 +49,6 @@ impl fmt::Debug for Secret {
 /// A request about users, roles and tokens. It is reserved for administrators unless its description says
 /// otherwise. Every change is answered with [`AuthAnswer::Changed`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AuthRequest {
     /// Returns [`AuthAnswer::Status`] to any client.
     Status,
@@ -91,25 +90,21 @@ pub enum AuthRequest {
     },
     /// Executes a change that needs no preparation by the node.
     Change(AuthCommand),
-    /// Returns [`AuthAnswer::Top`] after a sample. It needs the feature [`TOP`](crate::TOP), and no leader. A client gets
+    /// Returns [`AuthAnswer::Top`] after a sample. It needs no leader. A client gets
     /// the load of the cluster, a node that of the listener.
     Top(Grouping),
     /// Returns [`AuthAnswer::Limits`].
     Limits,
     /// Replaces the password of the client's own user, and ends the user's login tokens. Any user with a password can
-    /// send it. It needs the feature [`OWN_PASSWORD`](crate::OWN_PASSWORD).
+    /// send it.
     ChangePassword {
         /// The present password. A token does not count as one.
         current: Secret,
         /// The new password; not empty.
         new: Secret,
     },
-    /// The released form of an `ExtensionRequest`.
-    #[doc(hidden)]
+    /// Returns [`AuthAnswer::Holdings`].
     Holdings(HoldingsQuestion),
-    /// Carries all later requests, which need not concern users. The variant is unstable.
-    #[doc(hidden)]
-    Extension(ExtensionRequest),
 }
 
 impl AuthRequest {
@@ -127,7 +122,6 @@ impl AuthRequest {
             | AuthRequest::Role(_)
             | AuthRequest::Tokens
             | AuthRequest::Holdings(_)
-            | AuthRequest::Extension(_)
             | AuthRequest::Limits => false,
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
@@ -136,20 +130,10 @@ impl AuthRequest {
             | AuthRequest::Change(_) => true,
         }
     }
-
-    /// Returns whether the request needs the feature [`RATE_LIMITS`](crate::RATE_LIMITS).
-    #[must_use]
-    pub fn is_about_limits(&self) -> bool {
-        match self {
-            AuthRequest::Change(command) => command.is_about_limits(),
-            other => *other == AuthRequest::Limits,
-        }
-    }
 }
 
 /// Answer to an [`AuthRequest`] or an [`AuthCommand`]. Lists are ordered by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AuthAnswer {
     /// The request contradicts the present users and roles; nothing was changed.
     Refused(AuthError),
@@ -175,12 +159,8 @@ pub enum AuthAnswer {
     Top(Box<Top>),
     /// All rate limits, with their remaining times.
     Limits(Vec<RateLimit>),
-    /// The released form of an `ExtensionAnswer`.
-    #[doc(hidden)]
+    /// What is charged to clients.
     Holdings(Holdings),
-    /// Carries all later answers. The variant is unstable.
-    #[doc(hidden)]
-    Extension(ExtensionAnswer),
 }
 
 /// The rules that decide about the clients of a node.

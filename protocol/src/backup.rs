@@ -13,7 +13,7 @@ pub enum BackupRequest {
     /// The chunk named by [`BackupPiece::next`] of the previous one. Must go to the same node; can be
     /// repeated.
     Continue(Bytes),
-    /// A request of an archiver. An older node refuses it with `bad_request`, and the connection stays open.
+    /// A request of an archiver.
     Archive(ArchiveRequest),
 }
 

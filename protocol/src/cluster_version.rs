@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::internal::Sites;
 use crate::{Address, Limits, NodeId, Repair};
 
 /// Version of the replicated state machine. All members apply the log by the rules of the same version, so a
@@ -12,20 +13,23 @@ use crate::{Address, Limits, NodeId, Repair};
 pub struct ClusterVersion(pub u8);
 
 impl ClusterVersion {
-    /// The version of raftkv 0.1 and 0.2, which do not report it.
+    /// The version of raftkv 0.1 and 0.2. The store has the rules of each version in its `rules.rs`.
     pub const V1: ClusterVersion = ClusterVersion(1);
-    /// The version that raftkv 0.3 adds.
+    /// The version of raftkv 0.3.
     pub const V2: ClusterVersion = ClusterVersion(2);
-    /// The version that adds rate limits.
+    /// The version of raftkv 0.4.
     pub const V3: ClusterVersion = ClusterVersion(3);
-    /// The version that raftkv 0.5 adds.
+    /// The version of raftkv 0.5.
     pub const V4: ClusterVersion = ClusterVersion(4);
-    /// The version that bounds the stored answers and the reads of a transaction.
+    /// The version of raftkv 0.6.
     pub const V5: ClusterVersion = ClusterVersion(5);
-    /// The version whose history has no files for flushes without changes.
+    /// The version of raftkv 0.7.
     pub const V6: ClusterVersion = ClusterVersion(6);
-    /// The version that raftkv 0.8 adds.
+    /// The version of raftkv 0.8.
     pub const V7: ClusterVersion = ClusterVersion(7);
+    /// The lowest version at which a cluster serves clients. Lower ones are only replayed, and then raised to this one.
+    /// Every node that passes the handshake can apply it.
+    pub const LOWEST_SERVING: ClusterVersion = ClusterVersion::V7;
     /// The highest version that this build can apply.
     pub const HIGHEST: ClusterVersion = ClusterVersion::V7;
 
@@ -44,7 +48,6 @@ impl fmt::Display for ClusterVersion {
 
 /// Message between nodes about the highest version that they can apply. A released variant never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum VersionMessage {
     /// Request for a [`VersionMessage::Reply`].
     Query {
@@ -69,20 +72,9 @@ pub enum VersionMessage {
         /// The highest version that the node can apply.
         highest: ClusterVersion,
     },
-    /// Sent only to nodes that support [`REJOINS`](crate::REJOINS).
-    Rejoin(crate::RejoinMessage),
-    /// Report of a follower to its leader while committed entries wait to be applied. Sent only to nodes that
-    /// support [`FAIR_SHARES`](crate::FAIR_SHARES).
-    Backlog {
-        /// Identity of the follower.
-        identity: NodeId,
-        /// Time for which the oldest of them has waited, in milliseconds.
-        delay_ms: u32,
-    },
 }
 
-/// Facts about a node in addition to its [`Status`](crate::Status). Later versions append fields, which this
-/// version ignores.
+/// Facts about a node in addition to its [`Status`](crate::Status). A new one belongs in [`NodeDetails`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NodeInfo {
@@ -94,16 +86,23 @@ pub struct NodeInfo {
     pub warnings: Vec<String>,
     /// The sizes that the node admits from its clients; `None`: it does not report them.
     pub sizes: Option<AdmittedSizes>,
-    /// The latest repair of each kind. The list follows the other fields on the wire, unless it is empty.
+    /// The latest repair of each kind.
     #[serde(skip)]
     pub repairs: Vec<Repair>,
-    /// It follows the repairs on the wire, unless it is empty. Unstable.
-    #[doc(hidden)]
+    /// The preferred leaders and the lag of learners.
     #[serde(skip)]
-    pub sites: crate::internal::Sites,
-    /// The age of the oldest change in the node's history, in seconds; `None`: it has no change, or does not report that.
-    /// It follows the sites on the wire, unless it is `None`.
+    pub sites: Sites,
+    /// All further facts.
     #[serde(skip)]
+    pub details: NodeDetails,
+}
+
+/// Facts that a node of another release may not know. A new field is appended, and is an `Option`: an older client ignores
+/// it, and for an older node it is `None`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct NodeDetails {
+    /// The age of the oldest change in the node's history, in seconds; `None`: it has no change.
     pub history_seconds: Option<u64>,
 }
 
@@ -141,8 +140,38 @@ impl NodeInfo {
             warnings: Vec::new(),
             sizes: None,
             repairs: Vec::new(),
-            sites: crate::internal::Sites::default(),
-            history_seconds: None,
+            sites: Sites::default(),
+            details: NodeDetails::default(),
+        }
+    }
+
+    /// Encodes the fields that follow the header of a response. Empty ones at the end are left out.
+    pub(crate) fn encode_tail(&self) -> Vec<u8> {
+        let fields = [
+            postcard::to_allocvec(&self.repairs),
+            postcard::to_allocvec(&self.sites),
+            postcard::to_allocvec(&self.details),
+        ];
+        let mut fields = Vec::from(fields.map(|field| field.expect("plain data always encodes")));
+        while fields
+            .pop_if(|field| field.iter().all(|&byte| byte == 0))
+            .is_some()
+        {}
+        fields.concat()
+    }
+
+    /// Adds the fields of [`NodeInfo::encode_tail`]. Those that are missing, or have an unknown form, stay empty.
+    pub(crate) fn with_tail(self, tail: &[u8]) -> NodeInfo {
+        // A zero is the encoding of `None`, and no field is smaller than one byte.
+        let padded = [tail, &[0; size_of::<NodeDetails>()]].concat();
+        let (repairs, rest) = postcard::take_from_bytes(&padded).unwrap_or_default();
+        let (sites, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
+        let details = postcard::from_bytes(rest).unwrap_or_default();
+        NodeInfo {
+            repairs,
+            sites,
+            details,
+            ..self
         }
     }
 }

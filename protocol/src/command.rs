@@ -10,9 +10,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use self::key_terms::KeyMaker;
-use self::walk::Part;
 use crate::auth::is_guarded;
-use crate::internal::ExtensionCommand;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
@@ -87,8 +85,7 @@ pub enum Command<'a> {
     },
     /// Creates a lease.
     GrantLease {
-        /// Id chosen by the client; `None`: the server chooses an unused one. Ids from
-        /// [`LeaseId::FIRST_OF_SERVER`] on need cluster version 2.
+        /// Id chosen by the client; `None`: the server chooses an unused one.
         id: Option<LeaseId>,
         /// Time to live without renewal, in milliseconds of log time; 1 to [`MAX_TTL_MS`].
         ttl_ms: u64,
@@ -181,7 +178,7 @@ impl Command<'_> {
         grows(self)
     }
 
-    /// The lowest cluster version in which the command can be proposed.
+    /// The lowest cluster version that has the command.
     #[must_use]
     pub fn cluster_version(&self) -> ClusterVersion {
         match self {
@@ -199,11 +196,7 @@ impl Command<'_> {
             | Command::CloseSession { .. }
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
-            Command::Auth(change) if change.is_about_limits() => ClusterVersion::V3,
-            Command::Auth(change) if matches!(**change, AuthCommand::RenewKey(_)) => ClusterVersion::V3,
-            Command::Auth(change) => {
-                ExtensionCommand::cluster_version_of(change).unwrap_or(ClusterVersion::V2)
-            }
+            Command::Auth(change) => change.cluster_version(),
             Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } if key_terms::split(command).0.is_some() => ClusterVersion::V5,
@@ -266,7 +259,7 @@ impl CheckedCommand {
                 format!("the command is not valid: {error}"),
             )
         };
-        let (guard, unguarded) = split_guard(&encoded).map_err(invalid)?;
+        let (_, unguarded) = split_guard(&encoded).map_err(invalid)?;
         limits.check_request(unguarded)?;
         if Command::without_drawn_id(unguarded).len() < unguarded.len() {
             let message = "a drawn id and the terms of a key must follow an idempotency key";
@@ -274,11 +267,7 @@ impl CheckedCommand {
         }
         let command = decode_command(unguarded).map_err(invalid)?;
         check(&command, limits)?;
-        let (only_reads, mut cluster_version) =
-            (only_reads(&command), version_with_size(&command, unguarded));
-        if guard.is_some() {
-            cluster_version = cluster_version.max(ClusterVersion::V2);
-        }
+        let (only_reads, cluster_version) = (only_reads(&command), command.cluster_version());
         let effort = Effort::of(&command);
         Ok(CheckedCommand {
             changes_users: matches!(command, Command::Auth(_)),
@@ -309,7 +298,7 @@ impl CheckedCommand {
     fn trusted(command: &Command<'_>) -> CheckedCommand {
         let encoded = encode(command);
         CheckedCommand {
-            cluster_version: version_with_size(command, &encoded),
+            cluster_version: command.cluster_version(),
             encoded,
             once: None,
             author: None,
@@ -361,7 +350,6 @@ impl CheckedCommand {
     /// Puts a guard before the command, instead of the one that it has.
     pub fn set_guard(&mut self, guard: &Guard) {
         self.encoded = crate::internal::with_guard(&self.encoded, guard);
-        self.cluster_version = self.cluster_version.max(ClusterVersion::V2);
     }
 
     /// Returns whether a guard precedes the command.
@@ -468,27 +456,6 @@ fn encode(command: &Command<'_>) -> Bytes {
     out.freeze()
 }
 
-/// The lowest cluster version for a command of this size. Members of version 1 take only the default limits.
-fn version_with_size(command: &Command<'_>, encoded: &[u8]) -> ClusterVersion {
-    let (version, limits) = (command.cluster_version(), Limits::default());
-    // The length rules out most commands without a second pass.
-    let is_large = encoded.len() > limits.request_bytes
-        || (encoded.len() > limits.value_bytes && check(command, &limits).is_err())
-        || (encoded.len() > MAX_TXN_KEYS && txn_elements(command) > MAX_TXN_KEYS);
-    if is_large {
-        version.max(ClusterVersion::V2)
-    } else {
-        version
-    }
-}
-
-/// Number of all conditions and operations in a command.
-fn txn_elements(command: &Command<'_>) -> usize {
-    let mut count = 0;
-    command.walk(|part| count += usize::from(matches!(part, Part::Compare(_) | Part::Op(_))));
-    count
-}
-
 fn only_reads(command: &Command<'_>) -> bool {
     matches!(command, Command::Txn(txn) | Command::EtcdTxn(txn) if txn.only_reads())
 }
@@ -497,9 +464,7 @@ fn grows(command: &Command<'_>) -> bool {
     match command {
         Command::Put { .. } | Command::GrantLease { .. } => true,
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
-        Command::Auth(change) => {
-            ExtensionCommand::of(change).map_or(change.grows(), |extension| extension.grows())
-        }
+        Command::Auth(change) => change.grows(),
         Command::Replay(step) => matches!(step, Replay::Changes { .. } | Replay::Part { .. }),
         // A delete can need a session or an idempotency key. Sessions are few, and the leader drops stored answers
         // that exceed their share of the disk (R130).
@@ -599,7 +564,7 @@ fn check_once(idempotency_key: &[u8], command: &[u8], limits: &Limits) -> Result
     }
     let (terms, after_terms) = key_terms::split(command);
     terms.unwrap_or_default().check()?;
-    // Below cluster version 4, the command runs without its drawn id.
+    // The command must also be valid without its drawn id, because retries are compared in that form.
     if let (Some(_), plain) = new_ids::split(after_terms)
         && let Ok(plain) = decode_command(plain)
     {

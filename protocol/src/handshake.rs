@@ -21,33 +21,11 @@ pub const MAGIC: [u8; 8] = *b"raftkv\xb5\x01";
 /// common.
 pub const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=1;
 
-/// Feature bit: the listener understands [`MembershipMessage::Room`](crate::MembershipMessage::Room).
-pub const ROOM_REPORTS: u64 = 1;
+/// The feature bits of release 0.8.0, the oldest one that this program works with. That release looks for each of them.
+pub const BASE_FEATURES: u64 = 0xff9d_057b;
 
-/// Feature bit: the listener can report the remaining time to live of keys; see
-/// [`RangeRequest::with_lifetimes`](crate::RangeRequest::with_lifetimes).
-pub const LIFETIMES: u64 = 2;
-
-/// Feature bit: the listener understands [`Request::History`](crate::Request::History).
-pub const HISTORY: u64 = 8;
-
-/// Feature bit: the listener understands forwarded writes with an [`Author`](crate::Author).
-pub const AUTHORS: u64 = 16;
-
-/// Feature bit: the listener understands [`VersionMessage`](crate::VersionMessage) and the requests about the
-/// cluster version, and [`Request::LeaseKeys`](crate::Request::LeaseKeys).
-pub const CLUSTER_VERSIONS: u64 = 32;
-
-/// Feature bit: the listener understands [`Request::Auth`](crate::Request::Auth).
-pub const USERS: u64 = 64;
-
-/// Feature bit: the listener understands [`Request::Roster`](crate::Request::Roster) and
-/// [`MembershipMessage::Urls`](crate::MembershipMessage::Urls).
-pub const ROSTER: u64 = 256;
-
-/// Feature bit: the listener understands [`HistorySubject::Changes`](crate::HistorySubject::Changes) and
-/// [`RangeRequest::usage_below`](crate::RangeRequest::usage_below).
-pub const FOLDERS: u64 = 1024;
+/// Feature bit: the listener understands [`NodeMessage::HistoryCut`](crate::internal::NodeMessage::HistoryCut).
+pub const HISTORY_CUTS: u64 = 1 << 22;
 
 /// Feature bit: the listener lets the tokens of logins expire. That depends on its settings, so the bit is no part
 /// of [`KNOWN_FEATURES`].
@@ -57,45 +35,8 @@ pub const EXPIRING_LOGINS: u64 = 1 << 14;
 /// That depends on its settings, so the bit is no part of [`KNOWN_FEATURES`].
 pub const NEEDS_USERS: u64 = 1 << 15;
 
-/// Feature bit: the listener understands [`RejoinMessage`](crate::RejoinMessage).
-pub const REJOINS: u64 = 1 << 16;
-
-/// Feature bit: the listener understands [`AuthRequest::Top`](crate::AuthRequest::Top).
-pub const TOP: u64 = 1 << 19;
-
-/// Feature bit: the listener understands the requests about [rate limits](crate::RateLimit).
-pub const RATE_LIMITS: u64 = 1 << 20;
-
-/// Feature bit: the listener understands forwarded writes with a [`Sender`](crate::Sender), and
-/// [`VersionMessage::Backlog`](crate::VersionMessage::Backlog).
-pub const FAIR_SHARES: u64 = 1 << 18;
-
-/// Feature bit: the listener understands [`AuthRequest::ChangePassword`](crate::AuthRequest::ChangePassword).
-pub const OWN_PASSWORD: u64 = 1 << 24;
-
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = ROOM_REPORTS
-    | LIFETIMES
-    | HISTORY
-    | AUTHORS
-    | CLUSTER_VERSIONS
-    | USERS
-    | ROSTER
-    | FOLDERS
-    | REJOINS
-    | TOP
-    | OWN_PASSWORD
-    | RATE_LIMITS
-    | crate::internal::NODE_MESSAGES
-    | crate::internal::STATEMENTS
-    | crate::internal::HOLDINGS
-    | crate::internal::PIECES
-    | crate::internal::FENCING
-    | crate::internal::SHARED_SETTINGS
-    | crate::internal::HISTORY_CUTS
-    | crate::internal::EXTENSIONS
-    | crate::internal::OWNED_COSTS
-    | FAIR_SHARES;
+pub const KNOWN_FEATURES: u64 = BASE_FEATURES | HISTORY_CUTS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.
@@ -164,6 +105,29 @@ pub struct Welcome {
     pub limits: Limits,
 }
 
+impl Welcome {
+    /// Checks the release of the listener, after a [`Hello`] with all [`KNOWN_FEATURES`].
+    ///
+    /// # Errors
+    /// If it is older than 0.8.0.
+    pub fn check_release(&self) -> Result<(), Rejection> {
+        check_release(self.features)
+    }
+}
+
+/// Refuses a node whose features are those of a release before 0.8.0.
+pub(crate) fn check_release(features: u64) -> Result<(), Rejection> {
+    if features & BASE_FEATURES == BASE_FEATURES {
+        return Ok(());
+    }
+    Err(Rejection {
+        code: RejectionCode::UnsupportedVersion,
+        message: "raftkv 0.9 does not work with nodes of 0.7 or older: take a backup with their kvctl, stop all nodes, \
+                  and start them with the new release"
+            .to_owned(),
+    })
+}
+
 /// Refusal by the listener, which then closes the connection.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("the connection was refused ({code}): {message}")]
@@ -177,7 +141,7 @@ pub struct Rejection {
 /// Reason why a connection was refused. New codes are only appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionCode {
-    /// The two sides have no protocol version in common.
+    /// The two sides have no protocol version in common, or one is a node of a release that is too old.
     UnsupportedVersion,
     /// The listener does not support a required feature.
     UnknownFeature,

@@ -10,7 +10,7 @@ use crate::{At, Consistency, ErrorCode, Failure, HistoryEpoch, KeySpan, Limits, 
 /// Maximum number of changes or differences in one page.
 pub const MAX_PAGE_CHANGES: u32 = 1000;
 
-/// Request for a page of history. Only listeners with [`HISTORY`](crate::HISTORY) know it.
+/// Request for a page of history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryRequest {
     /// Content of the page.
@@ -38,8 +38,7 @@ pub enum HistorySubject {
         from: At,
     },
     /// All changes of a range, in a [`DiffPage`] whose `from` is the oldest readable revision. Each has the record
-    /// that it replaced. The newest revision comes first, and its keys ascend. Only listeners with
-    /// [`FOLDERS`](crate::FOLDERS) know it.
+    /// that it replaced. The newest revision comes first, and its keys ascend.
     Changes(KeySpan),
 }
 

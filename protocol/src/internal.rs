@@ -1,7 +1,6 @@
 //! Items that only the crates of raftkv use. This module is unstable: any release can change its interface. The bytes
 //! and texts that it puts on the wire never change once released.
 
-mod extensions;
 mod history_cut;
 mod holdings;
 mod lease_pages;
@@ -9,7 +8,6 @@ mod message;
 mod pieces;
 mod placement;
 mod reason;
-mod released_forms;
 mod shell;
 mod statement;
 
@@ -23,18 +21,15 @@ pub use crate::undo::{
     UndoSubject, undo_permission_check, written_revision,
 };
 pub use crate::wire::{begin_watch_response, encode_watch_part, peek_request};
-pub use extensions::{EXTENSIONS, ExtensionAnswer, ExtensionCommand, ExtensionRequest, feature_of_extension};
-pub use history_cut::{HISTORY_CUTS, HistoryCut, HistoryLimit};
-pub use holdings::{Forgetting, HOLDINGS, Holding, Holdings, HoldingsQuestion, OWNED_COSTS, Occupied};
+pub use history_cut::{HistoryCut, HistoryLimit};
+pub use holdings::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
-pub use message::{Message, NODE_MESSAGES, NodeMessage, Promises, Restore, SHARED_SETTINGS};
-pub use pieces::{Flush, FoundRows, PIECES, Pieces, WantedRows};
+pub use message::{NodeMessage, Promises, Restore};
+pub use pieces::{Flush, FoundRows, Pieces, WantedRows};
 pub use placement::{Placement, Sites};
 pub use reason::Reason;
 pub use shell::{is_control, shell_operand, shell_word};
-pub use statement::{
-    Account, Condition, Decisions, FENCING, FenceCause, Occasion, Residence, STATEMENTS, Statement,
-};
+pub use statement::{Account, Condition, Decisions, FenceCause, Occasion, Residence, Statement};
 
 /// Name of the role that permits backups and archiving. It is stored like any other role.
 pub const BACKUP_ROLE: &str = "raftkv:backup";

@@ -88,7 +88,7 @@ pub use auth::{
 };
 pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};
-pub use cluster_version::{AdmittedSizes, ClusterVersion, NodeInfo, VersionMessage};
+pub use cluster_version::{AdmittedSizes, ClusterVersion, NodeDetails, NodeInfo, VersionMessage};
 pub use command::{
     CheckedCommand, Command, CommandError, Condition, MAX_IDEMPOTENCY_KEY_BYTES, MAX_TTL_MS, decode_command,
 };
@@ -101,9 +101,8 @@ pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
 pub use handshake::{
-    AUTHORS, CLUSTER_VERSIONS, EXPIRING_LOGINS, FAIR_SHARES, FOLDERS, HISTORY, HandshakeReply, Hello,
-    KNOWN_FEATURES, LIFETIMES, MAGIC, NEEDS_USERS, OWN_PASSWORD, PROTOCOL_VERSIONS, RATE_LIMITS, REJOINS,
-    REQUIRED_FEATURES, ROOM_REPORTS, ROSTER, Rejection, RejectionCode, Speaker, TOP, USERS, Welcome,
+    BASE_FEATURES, EXPIRING_LOGINS, HISTORY_CUTS, HandshakeReply, Hello, KNOWN_FEATURES, MAGIC, NEEDS_USERS,
+    PROTOCOL_VERSIONS, REQUIRED_FEATURES, Rejection, RejectionCode, Speaker, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,
@@ -141,14 +140,14 @@ pub use top::{Consumer, Grouping, Load, MAX_TOP_DEPTH, MAX_TOP_ROWS, TOP_SAMPLE,
 pub use txn::{
     Branch, Compare, Dialect, Keys, Lifetime, MAX_TXN_ANSWER_BYTES, MAX_TXN_DEPTH, MAX_TXN_KEYS,
     MAX_TXN_KEYS_PASSED, MAX_TXN_OPS, MAX_TXN_RANGE_BYTES, Op, OpResult, Previous, Relation, Shape, Test,
-    Txn, TxnResult, WRITTEN_TWICE, unwrap_omitted, without_records,
+    Txn, TxnResult, unwrap_omitted, without_records,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
 pub use undo::{Revisions, UndoAction};
 pub use usage::{Usage, UsageEntry, UsageRanking};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
 pub use wire::{
-    ClientRequest, ConnectionContext, EncodedWatchPart, decode_handshake_reply, decode_hello, decode_peer,
-    decode_request, decode_response, encode_handshake_reply, encode_hello, encode_hello_line, encode_peer,
-    encode_request, encode_response, encode_watch_response,
+    ClientRequest, ConnectionContext, decode_handshake_reply, decode_hello, decode_peer, decode_request,
+    decode_response, encode_handshake_reply, encode_hello, encode_hello_line, encode_peer, encode_request,
+    encode_response,
 };

@@ -74,11 +74,11 @@ pub enum MembershipMessage {
     Present(Presence),
     /// Reply to an announcement.
     MembershipStatus(MembershipStatusReply),
-    /// Disk space report of a member. Sent only to nodes that support [`ROOM_REPORTS`](crate::ROOM_REPORTS).
+    /// Disk space report of a member.
     Room(RoomReport),
-    /// Sent only to nodes that support [`CLUSTER_VERSIONS`](crate::CLUSTER_VERSIONS).
+    /// Question or report about the highest cluster version of a node.
     Version(VersionMessage),
-    /// Sent only to nodes that support [`ROSTER`](crate::ROSTER).
+    /// Report of a member about its URLs.
     Urls(UrlReport),
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::handshake::{Hello, REQUIRED_FEATURES, Rejection, RejectionCode, Speaker, Welcome};
+use crate::handshake::{Hello, REQUIRED_FEATURES, Rejection, RejectionCode, Speaker, Welcome, check_release};
 use crate::{ClusterId, HistoryEpoch, Limits, NodeId};
 
 /// Availability of the listener for new connections.
@@ -57,6 +57,9 @@ pub fn negotiate(hello: &Hello, listener: &Listener) -> Result<Welcome, Rejectio
     check_availability(listener.availability)?;
     let version = common_version(&hello.versions, &listener.versions)?;
     let features = common_features(hello.features, listener.features)?;
+    if hello.speaker != Speaker::Client {
+        check_release(hello.features)?;
+    }
     check_identity(hello, listener)?;
     check_authentication(hello)?;
     check_proof(hello.speaker, listener.proof)?;
@@ -224,12 +227,37 @@ mod tests {
     }
 
     #[test]
+    fn nodes_of_older_releases_are_refused_in_both_directions() {
+        const OF_0_7: u64 = crate::BASE_FEATURES & !(1 << 23);
+        let hello = |speaker, features| Hello {
+            speaker,
+            features,
+            ..hello(1..=1)
+        };
+        for speaker in [Speaker::Peer, Speaker::Forwarder] {
+            let refusal = negotiate(&hello(speaker, OF_0_7), &listener(1..=1)).unwrap_err();
+            assert!(refusal.message.contains("stop all nodes"), "{refusal}");
+            assert!(negotiate(&hello(speaker, crate::BASE_FEATURES), &listener(1..=1)).is_ok());
+        }
+        assert!(negotiate(&hello(Speaker::Client, OF_0_7), &listener(1..=1)).is_ok());
+        for (features, is_accepted) in [(OF_0_7, false), (crate::BASE_FEATURES, true)] {
+            let listener = Listener {
+                features,
+                ..listener(1..=1)
+            };
+            let welcome = negotiate(&hello(Speaker::Peer, crate::KNOWN_FEATURES), &listener).unwrap();
+            assert_eq!(welcome.check_release().is_ok(), is_accepted);
+        }
+    }
+
+    #[test]
     fn unknown_optional_features_are_left_out_and_required_ones_refused() {
         const OPTIONAL: u64 = 1 << 3;
         const REQUIRED: u64 = 1 << 40;
         let with = |wanted, known| {
             let hello = Hello {
                 features: wanted,
+                speaker: Speaker::Client,
                 ..hello(1..=1)
             };
             let listener = Listener {

@@ -7,11 +7,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::internal::NodeMessage;
 use crate::types::fixed_length;
-use crate::{
-    Address, CLUSTER_VERSIONS, ClusterId, FAIR_SHARES, GroupId, Member, MembershipMessage, NodeId, NodeName,
-    REJOINS, ROOM_REPORTS, ROSTER, VersionMessage,
-};
+use crate::{Address, ClusterId, GroupId, HISTORY_CUTS, Member, MembershipMessage, NodeId, NodeName};
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,26 +22,17 @@ pub enum PeerMessage {
     Bootstrap(Bootstrap),
     /// Message about joining, leaving and member addresses.
     Membership(MembershipMessage),
+    /// Any other report or question.
+    Node(NodeMessage),
 }
 
 impl PeerMessage {
-    /// Feature bits that the receiver must support to understand the message.
+    /// The feature bits that a receiver needs beyond [`BASE_FEATURES`](crate::BASE_FEATURES). Others do not get the message.
     #[must_use]
     pub fn features(&self) -> u64 {
         match self {
-            PeerMessage::Membership(MembershipMessage::Room(_)) => ROOM_REPORTS,
-            PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Rejoin(_))) => {
-                CLUSTER_VERSIONS | REJOINS
-            }
-            PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Backlog { .. })) => {
-                CLUSTER_VERSIONS | FAIR_SHARES
-            }
-            PeerMessage::Membership(MembershipMessage::Version(_)) => CLUSTER_VERSIONS,
-            PeerMessage::Membership(MembershipMessage::Urls(_)) => ROSTER,
-            PeerMessage::Raft(_)
-            | PeerMessage::Introduce(_)
-            | PeerMessage::Bootstrap(_)
-            | PeerMessage::Membership(_) => 0,
+            PeerMessage::Node(NodeMessage::HistoryCut { .. }) => HISTORY_CUTS,
+            _ => 0,
         }
     }
 }

@@ -35,12 +35,11 @@ pub struct RangeRequest {
     /// The [`Cursor`] of the previous page, to continue after it. All other fields except the limits must be
     /// the same.
     pub cursor: Option<Bytes>,
-    /// Also report the remaining time to live of each key. The kind of the request carries it on the wire, and only listeners with
-    /// [`LIFETIMES`](crate::LIFETIMES) know that kind.
+    /// Also report the remaining time to live of each key. The kind of the request carries it on the wire.
     #[serde(skip)]
     pub with_lifetimes: bool,
     /// Instead of records, return the sums of the keys and folders below a prefix of this length. The kind of the
-    /// request carries it on the wire, and only listeners with [`FOLDERS`](crate::FOLDERS) know that kind.
+    /// request carries it on the wire.
     #[serde(skip)]
     pub usage_below: Option<u32>,
 }

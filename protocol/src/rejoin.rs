@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Introduction, NodeId};
 
-/// Sent only to nodes that support [`REJOINS`](crate::REJOINS). A released variant never changes.
+/// A request for a former place, or its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RejoinMessage {

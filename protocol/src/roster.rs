@@ -166,7 +166,7 @@ impl MemberList {
     }
 }
 
-/// A request that refers to members by their public ids. It needs the feature [`ROSTER`](crate::ROSTER).
+/// A request that refers to members by their public ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum RosterRequest {

@@ -46,9 +46,6 @@ pub const MAX_TXN_DEPTH: usize = 8;
 /// their recursion a few levels deeper.
 const MAX_ETCD_TXN_DEPTH: usize = 40;
 
-/// Message of the failure of a transaction that writes a key twice.
-pub const WRITTEN_TWICE: &str = crate::internal::Reason::WrittenTwice.text();
-
 /// The rules by which a transaction runs, including its nested ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {

@@ -104,7 +104,7 @@ impl StatusDocument {
             highest_cluster_version: info.map(|info| info.highest_cluster_version.0.into()),
             preferred_leaders: preferred.map(ToString::to_string).collect(),
             lag_seconds: own_lag_ms.map(lag_seconds),
-            history_seconds: info.map(|info| info.history_seconds),
+            history_seconds: info.map(|info| info.details.history_seconds),
             members: status.members.iter().map(MemberDocument::new).collect(),
         }
     }

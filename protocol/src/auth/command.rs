@@ -6,6 +6,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{LimitScope, Permission, RateLimit, Role};
+use crate::ClusterVersion;
+use crate::internal::Forgetting;
 
 /// Lowest and highest cost of a bcrypt hash. A check at the highest takes seconds.
 const COSTS: std::ops::RangeInclusive<u8> = 4..=16;
@@ -104,9 +106,8 @@ pub struct AuthImport {
     pub public: Option<Vec<Permission>>,
 }
 
-/// An atomic change of users, roles or tokens. New variants are appended.
+/// An atomic change that is reserved for administrators, mostly of users, roles or tokens. New variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum AuthCommand {
     /// Makes the users of the cluster decide about all requests. Needs the user `root` with the role `root`.
     Enable(SigningKey),
@@ -170,27 +171,53 @@ pub enum AuthCommand {
     SetPublic(Vec<Permission>),
     /// Adds many users, roles and tokens. It does not enable authentication, and can be repeated.
     Import(AuthImport),
-    /// Adds a rate limit, or replaces that of the same scope. Needs cluster version 3.
+    /// Adds a rate limit, or replaces that of the same scope.
     SetLimit(RateLimit),
-    /// Removes the rate limit of this scope. Needs cluster version 3.
+    /// Removes the rate limit of this scope.
     RemoveLimit(LimitScope),
     /// Replaces a key of login tokens that was set before cluster version 3, because backups may have it. That ends
-    /// all login tokens. A newer key stays. Needs cluster version 3.
+    /// all login tokens. A newer key stays.
     RenewKey(SigningKey),
-    /// The released form of an `ExtensionCommand`.
-    #[doc(hidden)]
+    /// Sets whether the cluster has an archive, so that its nodes warn when no archiver reports.
     ExpectArchive(bool),
-    /// The released form of an `ExtensionCommand`.
-    #[doc(hidden)]
-    Forget(crate::internal::Forgetting),
-    /// Carries all later commands, which need not concern users. Needs cluster version 6.
-    #[doc(hidden)]
-    Extension(crate::internal::ExtensionCommand),
+    /// Drops idempotency keys with their stored answers, and returns [`Holdings::Forgotten`](crate::internal::Holdings::Forgotten).
+    Forget(Forgetting),
 }
 
 impl AuthCommand {
-    pub(crate) fn is_about_limits(&self) -> bool {
-        matches!(self, AuthCommand::SetLimit(_) | AuthCommand::RemoveLimit(_))
+    /// The lowest cluster version that has the command.
+    pub(crate) fn cluster_version(&self) -> ClusterVersion {
+        match self {
+            AuthCommand::Enable(_)
+            | AuthCommand::Disable
+            | AuthCommand::AddUser { .. }
+            | AuthCommand::DeleteUser(_)
+            | AuthCommand::SetPassword { .. }
+            | AuthCommand::GrantRole { .. }
+            | AuthCommand::RevokeRole { .. }
+            | AuthCommand::AddRole(_)
+            | AuthCommand::DeleteRole(_)
+            | AuthCommand::GrantPermission { .. }
+            | AuthCommand::RevokePermission { .. }
+            | AuthCommand::AddToken(_)
+            | AuthCommand::RevokeToken(_)
+            | AuthCommand::SetPublic(_)
+            | AuthCommand::Import(_) => ClusterVersion::V2,
+            AuthCommand::SetLimit(_) | AuthCommand::RemoveLimit(_) | AuthCommand::RenewKey(_) => {
+                ClusterVersion::V3
+            }
+            AuthCommand::ExpectArchive(_) => ClusterVersion::V4,
+            AuthCommand::Forget(_) => ClusterVersion::V5,
+        }
+    }
+
+    /// Returns whether the leader proposes this command by itself, so that it carries the rights of no client.
+    #[must_use]
+    pub fn is_of_the_leader(&self) -> bool {
+        matches!(
+            self,
+            AuthCommand::ExpectArchive(true) | AuthCommand::Forget(Forgetting::Beyond(_))
+        )
     }
 
     /// Returns whether the command adds data. The others are accepted also when the disk is nearly full, so

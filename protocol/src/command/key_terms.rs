@@ -3,7 +3,7 @@
 //! ```text
 //! command under a key with terms    byte 125, the terms in postcard, the command with its drawn id
 //! ```
-//! The terms are no part of the comparison of two attempts. They need cluster version 5. Below it, the node drops them.
+//! The terms are no part of the comparison of two attempts.
 
 use serde::{Deserialize, Serialize};
 
@@ -165,15 +165,10 @@ mod tests {
         assert_eq!(decode_command(&inner), Ok(Command::GrantLease { id, ttl_ms: 9 }));
 
         sent.give_key_to_author();
-        sent.fit_to(ClusterVersion::V5);
         let forwarded = received(sent.encoded()).unwrap();
         let KeyTerms { seconds, owner } = forwarded.key_terms();
         assert_eq!((seconds, owner), (Some(60), Some(Owner::of("root"))));
         assert!(forwarded.has_drawn_id() && forwarded.cluster_version() == ClusterVersion::V5);
-        sent.fit_to(ClusterVersion::V4);
-        assert!(sent.has_drawn_id() && sent.cluster_version() == ClusterVersion::V4);
-        sent.fit_to(ClusterVersion::V3);
-        assert_eq!(sent, asked);
     }
 
     #[test]

@@ -7,12 +7,11 @@
 //! | another lease | from 2^60 on, where ids have 16 hexadecimal digits and no owner | 60 |
 //! | another session | [`SessionId::CHOSEN`] | 61 |
 //!
-//! Every cluster version has commands with such ids. But under an idempotency key, a retry must equal the first attempt,
+//! A plain command has a field for such an id. But under an idempotency key, a retry must equal the first attempt,
 //! and each attempt draws another id. So there the id precedes the command, and is no part of the comparison:
 //! ```text
 //! command with a drawn id    byte 126, the id in 8 bytes (little-endian), the command
 //! ```
-//! This needs cluster version 4. Below it, the node drops the drawn id.
 
 use std::ops::Range;
 
@@ -138,36 +137,6 @@ impl CheckedCommand {
                 Ok(Command::GrantLease { id: Some(id), .. }) if Owner::of_lease(id).is_some())
     }
 
-    /// Drops the additions of a node that this cluster version cannot apply.
-    pub fn fit_to(&mut self, version: ClusterVersion) {
-        if self.cluster_version <= version {
-            return;
-        }
-        if version < ClusterVersion::V5 {
-            self.set_key_terms(KeyTerms::default());
-        }
-        if version < ClusterVersion::V2
-            && self.grants_id_of_an_owner()
-            && let Ok((Some(Guard::Local), command)) = split_guard(&self.encoded.clone())
-            && let Ok(decoded) = decode_command(command)
-        {
-            self.encoded = self.encoded.slice_ref(command);
-            self.replace(&decoded);
-        }
-        if version < ClusterVersion::V4
-            && let Ok(Command::Once {
-                idempotency_key,
-                command,
-            }) = decode_command(&self.encoded.clone())
-            && let (Some(_), command) = split(command)
-        {
-            self.replace(&Command::Once {
-                idempotency_key,
-                command,
-            });
-        }
-    }
-
     /// Replaces the command. Its guard, session, author and sender stay.
     pub(super) fn replace(&mut self, command: &Command<'_>) {
         let guard = split_guard(&self.encoded).ok().and_then(|(guard, _)| guard);
@@ -224,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn under_an_idempotency_key_the_id_precedes_the_command_from_version_4_on() {
+    fn under_an_idempotency_key_the_id_precedes_the_command() {
         let mut asked = checked(&under_key(checked(&GRANT).encoded())).within(Once {
             session: SessionId(7),
             sequence: 2,
@@ -239,22 +208,15 @@ mod tests {
         assert_eq!(decode_command(&golden[6..]), GRANT.with_id((1 << 60) + 5));
         let forwarded = CheckedCommand::from_client(drawn.encoded().clone(), &Limits::default());
         assert_eq!(forwarded.unwrap().cluster_version(), ClusterVersion::V4);
-        drawn.fit_to(ClusterVersion::V4);
         assert!(drawn.has_drawn_id() && !drawn.lacks_id());
-        drawn.fit_to(ClusterVersion::V3);
-        assert_eq!(drawn, asked);
     }
 
     #[test]
     fn only_an_id_of_an_owner_gets_the_guard_of_a_client_without_a_quota() {
         for (id, is_guarded) in [(7, false), (Owner::of("alice").id(7), true)] {
-            let asked = checked(&GRANT.with_id(id).unwrap());
-            let mut sent = asked.clone();
+            let mut sent = checked(&GRANT.with_id(id).unwrap());
             sent.exempt_from_quota();
-            sent.fit_to(ClusterVersion::V2);
             assert_eq!(sent.has_guard(), is_guarded);
-            sent.fit_to(ClusterVersion::V1);
-            assert_eq!(sent, asked);
         }
     }
 

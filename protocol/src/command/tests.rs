@@ -1,5 +1,4 @@
 use super::*;
-use crate::Op;
 
 const LIMITS: Limits = Limits {
     key_bytes: 4,
@@ -33,43 +32,6 @@ fn commands_at_the_limits_are_taken() {
     ] {
         let checked = CheckedCommand::new(&command, &LIMITS).unwrap();
         assert_eq!(decode_command(checked.encoded()).unwrap(), command);
-    }
-}
-
-#[test]
-fn sizes_that_released_members_refuse_need_version_2() {
-    let value = vec![0; (2 << 20) + 1];
-    let txn = |count, bytes| {
-        let put = Op::Put {
-            key: b"k",
-            value: &value[..bytes],
-            lifetime: crate::Lifetime::Unlimited,
-            previous: crate::Previous::Unwanted,
-        };
-        Command::Txn(Txn {
-            then: vec![put; count],
-            ..Txn::default()
-        })
-    };
-    let limits = Limits::default().for_values_of(crate::MAX_VALUE_BYTES);
-    for (command, version) in [
-        (put(b"k", &value[1..], None), 1),
-        (put(b"k", &value, None), 2),
-        (txn(3, 2 << 20), 1),
-        (txn(4, 2 << 20), 2),
-        (txn(MAX_TXN_KEYS, 0), 1),
-        (txn(MAX_TXN_KEYS + 1, 0), 2),
-    ] {
-        let made = CheckedCommand::new(&command, &limits).unwrap();
-        let once = Command::Once {
-            idempotency_key: b"i",
-            command: made.encoded(),
-        };
-        let received = CheckedCommand::from_client(encode(&once), &limits).unwrap();
-        assert_eq!(
-            [made.cluster_version().0, received.cluster_version().0],
-            [version; 2]
-        );
     }
 }
 

@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 
 use super::{Command, CommandError, decode_command};
-use crate::internal::ExtensionCommand;
 use crate::{Compare, LeaseId, Op, SessionId, Txn};
 
 /// One thing that a command touches. Match it without a wildcard wherever a forgotten kind would do harm.
@@ -65,14 +64,11 @@ impl<'a> Command<'a> {
             Command::KeepHistoryFrom { .. } | Command::Compact { .. } | Command::Replay(_) => {
                 visit(Part::AnyData)
             }
-            Command::Tick | Command::WallTime { .. } | Command::Authors { .. } | Command::Scrub { .. } => {
-                visit(Part::Administration)
-            }
-            Command::Auth(change) => match ExtensionCommand::of(change) {
-                None | Some(ExtensionCommand::ExpectArchive(_) | ExtensionCommand::Forget(_)) => {
-                    visit(Part::Administration)
-                }
-            },
+            Command::Tick
+            | Command::WallTime { .. }
+            | Command::Authors { .. }
+            | Command::Scrub { .. }
+            | Command::Auth(_) => visit(Part::Administration),
         }
     }
 }

@@ -4,9 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::Revision;
 
-/// Feature bit: the listener understands [`NodeMessage::HistoryCut`](super::NodeMessage::HistoryCut).
-pub const HISTORY_CUTS: u64 = 1 << 22;
-
 /// A trim that a leader has proposed because of a limit other than the age.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HistoryCut {

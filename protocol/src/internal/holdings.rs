@@ -4,13 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{LeaseId, Owner, SessionId};
 
-/// Feature bit: the listener answers a [`HoldingsQuestion`].
-pub const HOLDINGS: u64 = 1 << 30;
-
-/// Feature bit: the listener understands [`HoldingsQuestion::Occupied`], [`Forgetting`], and the requests for a
-/// [`LeasePage`](super::LeasePage).
-pub const OWNED_COSTS: u64 = 1 << 31;
-
 /// A question of an administrator. New variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HoldingsQuestion {

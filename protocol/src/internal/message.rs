@@ -1,40 +1,11 @@
-//! Messages between nodes for which the released [`PeerMessage`] has no variant, and their frame.
-//!
-//! ```text
-//! PeerMessage    group, variant 0 to 3, ...
-//! NodeMessage    group 0, byte 4, the message as its type derives it
-//! ```
+//! Reports and questions between nodes, outside of consensus.
 
-use super::{FENCING, STATEMENTS, Statement};
-use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::{FoundRows, HISTORY_CUTS, HistoryCut, PIECES, Pieces, WantedRows};
-use crate::wire::{BETWEEN_NODES, append, expect_end, take};
-use crate::{
-    Address, ClusterId, Introduction, LeaseId, NodeId, PeerMessage, Presence, ProtocolError, RejoinMessage,
-    decode_peer, encode_peer, write_frame,
-};
+use super::{FoundRows, HistoryCut, Pieces, Statement, WantedRows};
+use crate::{Address, ClusterId, Introduction, LeaseId, NodeId, Presence, RejoinMessage};
 
-/// Feature bit: the listener understands [`NodeMessage`].
-pub const NODE_MESSAGES: u64 = 1 << 27;
-
-/// Feature bit: the listener understands [`NodeMessage::Settings`].
-pub const SHARED_SETTINGS: u64 = 1 << 23;
-
-/// Beginning of the frame of a [`NodeMessage`].
-const HEAD: [u8; 2] = [0, 4];
-
-/// Anything that one node sends to another.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
-    /// A message that has only its released form.
-    Peer(PeerMessage),
-    /// A message that an older node receives in another form, or not at all.
-    Node(NodeMessage),
-}
-
-/// The kinds of messages that can grow. Variants are only appended, and each release that does so adds a feature bit.
+/// A report or a question. A new variant is appended, and gets a feature bit in [`PeerMessage::features`](crate::PeerMessage::features).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeMessage {
     /// A node that has lost its log asks for its former place, or the leader answers it.
@@ -118,7 +89,7 @@ pub enum NodeMessage {
     AskPieces(Box<Pieces<WantedRows>>),
     /// Its answer; `None`: this member can read no state.
     Pieces(Box<Pieces<Option<FoundRows>>>),
-    /// Offer of a preferred member to take the leadership. Only cluster version 5 has such members.
+    /// Offer of a preferred member to take the leadership.
     Offer {
         /// Identity of the member.
         identity: NodeId,
@@ -174,48 +145,4 @@ pub struct Restore {
     pub has_begun: bool,
     /// While the node waits: the peers that it has heard waiting with equal data.
     pub waiting: Vec<NodeId>,
-}
-
-impl Message {
-    /// Appends the message as one frame, in the form that a listener with these features understands. Appends nothing
-    /// if there is no such form.
-    pub fn encode(&self, out: &mut BytesMut, features: u64) {
-        let mut encode_known = |message: &PeerMessage| {
-            if message.features() & !features == 0 {
-                encode_peer(out, message);
-            }
-        };
-        match self {
-            Message::Peer(message) => encode_known(message),
-            Message::Node(NodeMessage::Statement(_)) if features & STATEMENTS == 0 => {
-                if !self.is_withheld() {
-                    self.clone().without_account().encode(out, features);
-                }
-            }
-            Message::Node(NodeMessage::Outdated { .. }) if features & STATEMENTS == 0 => {}
-            Message::Node(NodeMessage::Superseded { .. }) if features & FENCING == 0 => {}
-            Message::Node(NodeMessage::Settings { .. }) if features & SHARED_SETTINGS == 0 => {}
-            Message::Node(NodeMessage::HistoryCut { .. }) if features & HISTORY_CUTS == 0 => {}
-            Message::Node(message) if features & NODE_MESSAGES == 0 => {
-                if let Some(released) = message.to_released() {
-                    encode_known(&released);
-                }
-            }
-            Message::Node(NodeMessage::AskPieces(_) | NodeMessage::Pieces(_)) if features & PIECES == 0 => {}
-            Message::Node(message) => write_frame(out, |out| append(out, &(HEAD, message))),
-        }
-    }
-
-    /// Decodes the body of a frame from a node of any release. Payloads are slices of it.
-    ///
-    /// # Errors
-    /// If the body is not a message of this version.
-    pub fn decode(body: Bytes) -> Result<Message, ProtocolError> {
-        let Some(encoded) = body.strip_prefix(&HEAD) else {
-            return decode_peer(body).map(Message::from_released);
-        };
-        let (message, rest) = take(BETWEEN_NODES, encoded)?;
-        expect_end(BETWEEN_NODES, rest)?;
-        Ok(Message::Node(message))
-    }
 }

@@ -5,9 +5,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ClusterId, KeySpan, NodeId, Revision};
 
-/// Feature bit: the listener understands the messages with [`Pieces`].
-pub const PIECES: u64 = 1 << 28;
-
 /// A request for rows, or its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pieces<T> {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::NodeName;
 
-/// A request about the roles of members. It needs cluster version 5, and the feature [`STATEMENTS`](super::STATEMENTS).
+/// A request about the roles of members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Placement {
     /// One of these members should lead; without names, any.

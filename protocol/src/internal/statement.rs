@@ -1,21 +1,14 @@
-//! The statement of a node about itself and its files. Each one extends an older message, which older nodes get instead.
+//! The statement of a node about itself and its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Message, NodeMessage, Restore};
+use super::{NodeMessage, Restore};
 use crate::{
     Address, ClusterId, Introduction, JoinRequest, JoinRequestPath, MembershipMessage, NodeId, PeerMessage,
     Presence, Revision,
 };
-
-/// Feature bit: the listener understands [`NodeMessage::Statement`], [`NodeMessage::Outdated`] and a
-/// [`Placement`](super::Placement).
-pub const STATEMENTS: u64 = 1 << 29;
-
-/// Feature bit: the listener understands [`NodeMessage::Superseded`].
-pub const FENCING: u64 = 1 << 26;
 
 /// A message of a node that has files, with its account of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,11 +16,11 @@ pub const FENCING: u64 = 1 << 26;
 pub struct Statement {
     pub occasion: Occasion,
     pub account: Account,
-    /// Whether a node without [`STATEMENTS`] gets the older message. It would take the announcement of a former machine for a move.
-    pub has_older_form: bool,
+    /// Unused, but the encoding is positional.
+    pub padding: bool,
 }
 
-/// The older message in a [`Statement`].
+/// The reason for which a node sends a [`Statement`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs)]
 pub enum Occasion {
@@ -43,7 +36,7 @@ pub enum Occasion {
 
 /// The records that a node has, and what it does with them.
 ///
-/// The encoding is positional, so the fields that only release 0.6 reads keep their places. Later releases leave them empty.
+/// The encoding is positional, so unused fields keep their places as padding. They are sent empty, and never read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     /// The cluster of its files.
@@ -56,35 +49,27 @@ pub struct Account {
     pub residence: Option<Residence>,
     /// If it leads: term and index of its first entry as the leader.
     pub term_start: Option<(u64, u64)>,
-    /// Whether its cluster supersedes another one, and has begun. Only release 0.6 reads it, and fences itself for it.
-    pub has_written: bool,
-    /// Only for release 0.6.
-    pub first_revision: Option<Revision>,
-    /// Only for release 0.6.
-    pub rival: Option<(ClusterId, Address)>,
-    /// Only for release 0.6.
-    pub is_claimed: bool,
+    /// Unused.
+    pub first_padding: (bool, Option<Revision>, Option<(ClusterId, Address)>, bool),
     /// The members that it does not hear.
     pub misses: Vec<NodeId>,
     /// Whether it votes and knows a leader, so that it speaks for a majority.
     pub has_leader: bool,
-    /// Only for release 0.6.
-    pub has_listened: bool,
+    /// Unused.
+    pub second_padding: bool,
     /// The records in its last configuration.
     pub decisions: Decisions,
     /// The addresses at which its cluster has or had a member.
     pub addresses: BTreeSet<Address>,
-    /// Only for release 0.6.
-    pub released: Option<(ClusterId, u64)>,
+    /// Unused.
+    pub third_padding: Option<(ClusterId, u64)>,
 }
 
 /// What a cluster records about other clusters. This is also a stored format: it ends a configuration entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions {
-    /// Only for release 0.6.
-    pub places: BTreeMap<Address, u64>,
-    /// Only for release 0.6.
-    pub dismissed: BTreeMap<ClusterId, u64>,
+    /// Unused. Configurations of release 0.6 can have entries here.
+    pub padding: (BTreeMap<Address, u64>, BTreeMap<ClusterId, u64>),
     /// The clusters that it supersedes, the latest first.
     pub ancestors: Vec<ClusterId>,
 }
@@ -114,7 +99,7 @@ pub enum Condition {
 /// The reason why a node stays out of consensus, also after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FenceCause {
-    /// A recovery or a restore has superseded its cluster. Release 0.6 gives this cause after any conflict of two clusters.
+    /// A recovery or a restore has superseded its cluster.
     Superseded,
     /// Its member has moved to another address.
     Outdated,
@@ -122,24 +107,25 @@ pub enum FenceCause {
     OtherHistory,
 }
 
-impl From<Occasion> for Message {
-    fn from(occasion: Occasion) -> Message {
-        let membership = |message| Message::Peer(PeerMessage::Membership(message));
+impl From<Occasion> for PeerMessage {
+    fn from(occasion: Occasion) -> PeerMessage {
         match occasion {
-            Occasion::Announces(presence) => membership(MembershipMessage::Present(presence)),
+            Occasion::Announces(presence) => PeerMessage::Membership(MembershipMessage::Present(presence)),
             Occasion::Introduces {
                 introduction,
                 restore: Some(restore),
                 ..
-            } => Message::Node(NodeMessage::Restored {
+            } => PeerMessage::Node(NodeMessage::Restored {
                 introduction: Box::new(introduction),
                 restore,
             }),
-            Occasion::Introduces { introduction, .. } => Message::Peer(PeerMessage::Introduce(introduction)),
-            Occasion::AsksToJoin(introduction) => membership(MembershipMessage::JoinRequest(JoinRequest {
-                introduction,
-                way: JoinRequestPath::Direct,
-            })),
+            Occasion::Introduces { introduction, .. } => PeerMessage::Introduce(introduction),
+            Occasion::AsksToJoin(introduction) => {
+                PeerMessage::Membership(MembershipMessage::JoinRequest(JoinRequest {
+                    introduction,
+                    way: JoinRequestPath::Direct,
+                }))
+            }
         }
     }
 }
@@ -160,16 +146,13 @@ impl Account {
             condition,
             residence: None,
             term_start: None,
-            has_written: false,
-            first_revision: None,
-            rival: None,
-            is_claimed: false,
+            first_padding: Default::default(),
             misses: Vec::new(),
             has_leader: false,
-            has_listened: false,
+            second_padding: false,
             decisions: Decisions::default(),
             addresses: BTreeSet::new(),
-            released: None,
+            third_padding: None,
         }
     }
 }
@@ -183,23 +166,6 @@ impl Occasion {
             Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) => {
                 (introduction.identity, &introduction.address)
             }
-        }
-    }
-}
-
-impl Message {
-    /// Returns whether this is a statement of which a node without [`STATEMENTS`] gets nothing.
-    #[must_use]
-    pub fn is_withheld(&self) -> bool {
-        matches!(self, Message::Node(NodeMessage::Statement(statement)) if !statement.has_older_form)
-    }
-
-    /// The form for a node without [`STATEMENTS`].
-    #[must_use]
-    pub fn without_account(self) -> Message {
-        match self {
-            Message::Node(NodeMessage::Statement(statement)) => statement.occasion.into(),
-            other => other,
         }
     }
 }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::effect::{State, is_restorable};
 use crate::{
-    Branch, CheckedCommand, ClusterVersion, Command, Compare, Difference, Failure, Keys, Lifetime, Limits,
-    MAX_TXN_KEYS, MAX_TXN_OPS, Op, OpResult, Previous, Relation, Revision, Test, Txn, TxnResult,
+    Branch, CheckedCommand, Command, Compare, Difference, Failure, Keys, Lifetime, Limits, MAX_TXN_OPS, Op,
+    OpResult, Previous, Relation, Revision, Test, Txn, TxnResult,
 };
 
 /// Upper bound of the encoding of a transaction without its conditions and operations, in bytes.
@@ -18,30 +18,22 @@ const TXN_BYTES: usize = 16;
 pub struct UndoCapacity {
     /// Maximum number of keys, if the caller wants smaller transactions.
     pub keys: usize,
-    /// Maximum number of conditions and operations.
-    elements: usize,
     pub(super) limits: Limits,
 }
 
 impl UndoCapacity {
-    /// The capacity of a node with these limits, in a cluster of this version.
+    /// The capacity of a node with these limits.
     #[must_use]
-    pub fn new(version: Option<ClusterVersion>, mut limits: Limits) -> UndoCapacity {
-        let mut elements = MAX_TXN_OPS;
-        if version < Some(ClusterVersion::V2) {
-            elements = MAX_TXN_KEYS;
-            limits.request_bytes = limits.request_bytes.min(Limits::default().request_bytes);
-        }
+    pub fn new(limits: Limits) -> UndoCapacity {
         UndoCapacity {
             keys: usize::MAX,
-            elements,
             limits,
         }
     }
 
     pub(super) fn holds(&self, size: Size) -> bool {
         let size = size.with_group();
-        size.elements <= self.elements && size.bytes + TXN_BYTES <= self.limits.request_bytes
+        size.elements <= MAX_TXN_OPS && size.bytes + TXN_BYTES <= self.limits.request_bytes
     }
 }
 

@@ -10,6 +10,7 @@
 //!                                             Members                        the list
 //!                                             Range                          remaining times to live, if requested
 //!                                             Backup                         the chunk
+//!                                             NodeInfo                       repairs, sites and details
 //! ```
 //! Other requests and responses have no raw bytes. Cluster, node and history epoch are the same for all
 //! responses on a connection. They are sent once, in the [`Welcome`](crate::Welcome).
@@ -465,17 +466,8 @@ pub fn encode_response(out: &mut BytesMut, id: RequestId, response: &Response) {
             encoded = postcard::to_allocvec(remaining_ms).expect("plain data always encodes");
             &encoded
         }
-        Ok(Answer::NodeInfo(info)) if info.history_seconds.is_some() => {
-            let fields = (&info.repairs, &info.sites, info.history_seconds);
-            encoded = postcard::to_allocvec(&fields).expect("plain data always encodes");
-            &encoded
-        }
-        Ok(Answer::NodeInfo(NodeInfo { repairs, sites, .. })) if *sites != Default::default() => {
-            encoded = postcard::to_allocvec(&(repairs, sites)).expect("plain data always encodes");
-            &encoded
-        }
-        Ok(Answer::NodeInfo(NodeInfo { repairs, .. })) if !repairs.is_empty() => {
-            encoded = postcard::to_allocvec(repairs).expect("plain data always encodes");
+        Ok(Answer::NodeInfo(info)) => {
+            encoded = info.encode_tail();
             &encoded
         }
         Ok(_) | Err(_) => &[],
@@ -491,30 +483,6 @@ pub fn encode_response(out: &mut BytesMut, id: RequestId, response: &Response) {
         append(out, &header);
         out.extend_from_slice(raw);
     });
-}
-
-/// An encoded part of a watch, shared by all watches that receive it.
-#[derive(Clone, Debug)]
-pub struct EncodedWatchPart(Bytes);
-
-impl EncodedWatchPart {
-    /// Encodes a part.
-    #[must_use]
-    pub fn new(part: &WatchPart) -> EncodedWatchPart {
-        EncodedWatchPart(encode_watch_part(part).into())
-    }
-
-    /// Number of bytes that the part adds to a response.
-    #[must_use]
-    pub fn size_bytes(&self) -> usize {
-        self.0.len()
-    }
-}
-
-/// Appends the same frame as [`encode_response`] for a response with this part.
-pub fn encode_watch_response(out: &mut BytesMut, id: RequestId, header: &Header, part: &EncodedWatchPart) {
-    begin_watch_response(out, id, header, &part.0);
-    out.extend_from_slice(&part.0);
 }
 
 /// The bytes of a part, for [`begin_watch_response`].
@@ -630,18 +598,7 @@ fn answer(
         Outcome::Deleted { existed, revision } => Ok(Answer::Deleted { existed, revision }),
         Outcome::ConditionFailed { current } => Ok(Answer::ConditionFailed { current }),
         Outcome::Status(status) => Ok(Answer::Status(status)),
-        // Earlier versions send no repairs. Later ones may send unknown kinds, and further fields.
-        Outcome::NodeInfo(info) => {
-            let (repairs, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let (sites, rest) = postcard::take_from_bytes(rest).unwrap_or_default();
-            let history_seconds = postcard::from_bytes(rest).unwrap_or_default();
-            return Ok(Ok(Answer::NodeInfo(NodeInfo {
-                repairs,
-                sites,
-                history_seconds,
-                ..info
-            })));
-        }
+        Outcome::NodeInfo(info) => return Ok(Ok(Answer::NodeInfo(info.with_tail(rest)))),
         Outcome::Members => {
             let (members, rest) = take::<Vec<Member>>(EXPECTED_RESPONSE, rest)?;
             expect_end(EXPECTED_RESPONSE, rest)?;
@@ -722,8 +679,9 @@ mod tests {
             epoch: HistoryEpoch(1),
         };
         let (mut plain, mut shared) = (BytesMut::new(), BytesMut::new());
-        let encoded = EncodedWatchPart::new(&part);
-        encode_watch_response(&mut shared, RequestId(70_000), &header, &encoded);
+        let encoded = encode_watch_part(&part);
+        begin_watch_response(&mut shared, RequestId(70_000), &header, &encoded);
+        shared.extend_from_slice(&encoded);
         let outcome = Ok(Answer::Watch(part));
         encode_response(&mut plain, RequestId(70_000), &Response { header, outcome });
         assert_eq!(plain, shared);

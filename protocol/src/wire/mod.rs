@@ -17,14 +17,12 @@ use serde::{Deserialize, Serialize};
 use crate::ProtocolError;
 
 pub use client::{
-    ClientRequest, ConnectionContext, EncodedWatchPart, decode_request, decode_response, encode_request,
-    encode_response, encode_watch_response,
+    ClientRequest, ConnectionContext, begin_watch_response, decode_request, decode_response, encode_request,
+    encode_response, encode_watch_part, peek_request,
 };
-pub use client::{begin_watch_response, encode_watch_part, peek_request};
 pub use handshake::{
     decode_handshake_reply, decode_hello, encode_handshake_reply, encode_hello, encode_hello_line,
 };
-pub(crate) use peer::EXPECTED as BETWEEN_NODES;
 pub use peer::{decode_peer, encode_peer};
 
 /// Postcard output that appends directly to a buffer.

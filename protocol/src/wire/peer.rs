@@ -14,7 +14,7 @@ use super::entries::{append_entries, take_entries};
 use super::{append, expect_end, take};
 use crate::{GroupId, PeerMessage, ProtocolError, RaftBody, write_frame};
 
-pub(crate) const EXPECTED: &str = "a message between nodes";
+pub(super) const EXPECTED: &str = "a message between nodes";
 
 /// Appends a message between nodes as one frame.
 pub fn encode_peer(out: &mut BytesMut, message: &PeerMessage) {

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, AuthCommand, CLUSTER_VERSIONS, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Hold,
-    Introduction, Keys, LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage,
-    Previous, Query, REJOINS, RejoinMessage, RejoinVerdict, Replay, ReplayedChange, ReplayedRecord, Request,
-    Revision, Shape, SortBy, Txn, VersionMessage, decode_peer, decode_response, encode_peer,
+    Answer, AuthCommand, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Hold, Introduction, Keys,
+    LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query,
+    RejoinMessage, RejoinVerdict, Replay, ReplayedChange, ReplayedRecord, Request, Revision, Shape, SortBy,
+    Txn, VersionMessage, decode_peer, decode_response, encode_peer,
 };
 
 use crate::body;
@@ -40,7 +40,7 @@ fn repairs_follow_the_fields_that_older_clients_read() {
 #[test]
 fn the_age_of_the_history_follows_the_repairs_and_the_sites() {
     let mut info = NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V2);
-    info.history_seconds = Some(300);
+    info.details.history_seconds = Some(300);
     assert_answer(
         Answer::NodeInfo(info),
         &[23, 1, 1, 2, 0, 0, 0, 0, 0, 0, 1, 0xac, 2],
@@ -48,7 +48,7 @@ fn the_age_of_the_history_follows_the_repairs_and_the_sites() {
 }
 
 #[test]
-fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
+fn messages_between_nodes_keep_their_bytes() {
     let (from, identity, highest, number) = ("a".into(), NodeId(7), ClusterVersion::V2, 9);
     for (message, golden) in [
         (VersionMessage::Query { from, number }, &[0, 1, b'a', 9][..]),
@@ -63,7 +63,6 @@ fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
         (VersionMessage::NewNode { identity, highest }, &[2, 7, 2]),
     ] {
         let message = PeerMessage::Membership(MembershipMessage::Version(message));
-        assert_eq!(message.features(), CLUSTER_VERSIONS);
         let encoded = body(|out| encode_peer(out, &message));
         assert_eq!(encoded, [&[0, 3, 5], golden].concat());
         assert_eq!(decode_peer(encoded).unwrap(), message);
@@ -71,7 +70,7 @@ fn messages_between_nodes_keep_their_bytes_and_need_their_feature() {
 }
 
 #[test]
-fn the_messages_of_a_rejoin_keep_their_bytes_and_need_their_feature() {
+fn the_messages_of_a_rejoin_keep_their_bytes() {
     let introduction = Box::new(Introduction {
         name: "n".into(),
         identity: NodeId(7),
@@ -96,10 +95,9 @@ fn the_messages_of_a_rejoin_keep_their_bytes_and_need_their_feature() {
         (answer(RejoinVerdict::Stopped("s".into())), &[1, 7, 9, 2, 1, b's']),
         (answer(RejoinVerdict::IdentityUsed), &[1, 7, 9, 3]),
     ] {
-        let message = PeerMessage::Membership(MembershipMessage::Version(VersionMessage::Rejoin(message)));
-        assert_eq!(message.features(), CLUSTER_VERSIONS | REJOINS);
+        let message = PeerMessage::Node(raftkv_protocol::internal::NodeMessage::Rejoin(message));
         let encoded = body(|out| encode_peer(out, &message));
-        assert_eq!(encoded, [&[0, 3, 5, 3], golden].concat());
+        assert_eq!(encoded, [&[0, 4, 0], golden].concat());
         assert_eq!(decode_peer(encoded).unwrap(), message);
     }
 }
@@ -186,6 +184,17 @@ fn compactions_replays_and_changes_of_users_keep_their_bytes() {
         assert_eq!(
             (&checked.encoded()[..], checked.cluster_version()),
             (bytes, ClusterVersion::V2)
+        );
+    }
+    let forget = AuthCommand::Forget(raftkv_protocol::internal::Forgetting::Beyond(9));
+    for (command, bytes, version) in [
+        (AuthCommand::ExpectArchive(true), &[17, 18, 1][..], 4),
+        (forget, &[17, 19, 1, 9], 5),
+    ] {
+        let checked = CheckedCommand::auth(command);
+        assert_eq!(
+            (&checked.encoded()[..], checked.cluster_version().0),
+            (bytes, version)
         );
     }
     let (user, role) = ("u".to_owned(), "r".to_owned());

@@ -4,12 +4,11 @@
 use bytes::{Bytes, BytesMut};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use raftkv_protocol::internal::Message;
 use raftkv_protocol::{
-    CheckedCommand, Command, Condition, Consistency, EntriesError, ErrorCode, Foreign, KNOWN_FEATURES,
-    Limits, MAGIC, ProtocolError, Request, RequestId, decode_command, decode_handshake_reply, decode_hello,
-    decode_peer, decode_request, decode_response, encode_handshake_reply, encode_hello, encode_peer,
-    encode_request, encode_response,
+    CheckedCommand, Command, Condition, Consistency, EntriesError, ErrorCode, Foreign, Limits, MAGIC,
+    ProtocolError, Request, RequestId, decode_command, decode_handshake_reply, decode_hello, decode_peer,
+    decode_request, decode_response, encode_handshake_reply, encode_hello, encode_peer, encode_request,
+    encode_response,
 };
 
 use crate::body;
@@ -19,7 +18,6 @@ use crate::messages::{CONTEXT, handshake_reply, hello, node_message, peer_messag
 fn decode_all(bytes: &Bytes) {
     let _ = decode_hello(bytes);
     let _ = decode_handshake_reply(bytes);
-    let _ = Message::decode(bytes.clone());
     let _ = decode_request(bytes.clone(), &Limits::default());
     let _ = decode_response(bytes.clone(), &CONTEXT);
     let _ = decode_command(bytes);
@@ -32,7 +30,7 @@ fn any_body() -> impl Strategy<Value = Bytes> {
         hello().prop_map(|hello| body(|out| encode_hello(out, &hello))),
         handshake_reply().prop_map(|reply| body(|out| encode_handshake_reply(out, &reply))),
         peer_message().prop_map(|message| body(|out| encode_peer(out, &message))),
-        node_message().prop_map(|message| body(|out| message.encode(out, KNOWN_FEATURES))),
+        node_message().prop_map(|message| body(|out| encode_peer(out, &message))),
         request().prop_map(|request| body(|out| encode_request(out, RequestId(1), 1, &request))),
         response().prop_map(|response| body(|out| encode_response(out, RequestId(1), &response))),
     ]

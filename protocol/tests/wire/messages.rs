@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use raftkv_protocol::internal::{Message, NodeMessage, Promises, Restore};
+use raftkv_protocol::internal::{NodeMessage, Promises, Restore};
 use raftkv_protocol::{
     Address, Admission, Answer, BackupPiece, BackupRequest, Bootstrap, CheckedCommand, CheckedFiles,
     ClusterId, Command, Condition, ConnectionContext, Consistency, DifferingMember, ErrorCode, Failure,
@@ -488,7 +488,7 @@ pub(crate) fn peer_message() -> impl Strategy<Value = PeerMessage> {
     prop_oneof![6 => raft(), 1 => introduction, 1 => bootstrap(), 1 => membership]
 }
 
-pub(crate) fn node_message() -> impl Strategy<Value = Message> {
+pub(crate) fn node_message() -> impl Strategy<Value = PeerMessage> {
     let boxed = || introduction().prop_map(Box::new);
     let restore =
         (number(), any::<bool>(), vec(node(), 0..4)).prop_map(|(origin, has_begun, waiting)| Restore {
@@ -550,7 +550,7 @@ pub(crate) fn node_message() -> impl Strategy<Value = Message> {
         }),
         presence().prop_map(|presence| NodeMessage::Copy(Box::new(presence))),
     ]
-    .prop_map(Message::Node)
+    .prop_map(PeerMessage::Node)
 }
 
 fn presence() -> impl Strategy<Value = Presence> {

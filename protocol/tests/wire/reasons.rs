@@ -2,9 +2,7 @@
 //! wire format.
 
 use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{
-    BACKLOG, ClusterVersion, ErrorCode, Failure, LimitScope, RateLimit, Revision, WRITTEN_TWICE,
-};
+use raftkv_protocol::{BACKLOG, ClusterVersion, ErrorCode, Failure, LimitScope, RateLimit, Revision};
 
 const DAMAGED: &str =
     "the data of this node is damaged, so it serves no requests until it is repaired; use another node";
@@ -24,7 +22,6 @@ fn released_nodes_compare_these_whole_messages() {
         Reason::written_twice(),
         Failure::new(ErrorCode::BadRequest, twice)
     );
-    assert_eq!(WRITTEN_TWICE, twice);
 }
 
 #[test]

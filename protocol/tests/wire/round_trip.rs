@@ -2,11 +2,10 @@
 
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
-use raftkv_protocol::internal::{Message, NODE_MESSAGES};
 use raftkv_protocol::{
-    Answer, KNOWN_FEATURES, Limits, PeerMessage, ProtocolError, RequestId, decode_handshake_reply,
-    decode_hello, decode_peer, decode_request, decode_response, encode_handshake_reply, encode_hello,
-    encode_peer, encode_request, encode_response,
+    Answer, Limits, PeerMessage, ProtocolError, RequestId, decode_handshake_reply, decode_hello, decode_peer,
+    decode_request, decode_response, encode_handshake_reply, encode_hello, encode_peer, encode_request,
+    encode_response,
 };
 
 use crate::body;
@@ -43,18 +42,11 @@ proptest! {
     }
 
     #[test]
-    fn messages_with_a_frame_of_their_own(message in node_message()) {
-        let body = body(|out| message.encode(out, KNOWN_FEATURES));
-        prop_assert_eq!(Message::decode(body.clone()), Ok(message));
-        prop_assert!(Message::decode(longer(&body)).is_err());
-        prop_assert!(Message::decode(body.slice(..body.len() - 1)).is_err());
-    }
-
-    #[test]
-    fn a_message_of_an_older_node_loses_nothing_in_its_conversion(message in peer_message()) {
-        let released = body(|out| encode_peer(out, &message));
-        let converted = Message::decode(released.clone()).unwrap();
-        prop_assert_eq!(body(|out| converted.encode(out, KNOWN_FEATURES & !NODE_MESSAGES)), released);
+    fn reports_between_nodes(message in node_message()) {
+        let body = body(|out| encode_peer(out, &message));
+        prop_assert_eq!(decode_peer(body.clone()), Ok(message));
+        prop_assert!(decode_peer(longer(&body)).is_err());
+        prop_assert!(decode_peer(body.slice(..body.len() - 1)).is_err());
     }
 
     #[test]

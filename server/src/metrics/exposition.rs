@@ -225,7 +225,7 @@ impl Writer<'_> {
     }
 
     fn history(&mut self, statistics: &Statistics) -> fmt::Result {
-        if let Some(age) = statistics.info.history_seconds {
+        if let Some(age) = statistics.info.details.history_seconds {
             self.gauge(
                 "raftkv_history_seconds",
                 "Age of the oldest change in this node's history, which is how far an undo reaches back.",

@@ -108,7 +108,7 @@ fn leader() -> Statistics {
         raftkv_protocol::RepairStep::CatchingUp,
     )];
     info.repairs[0].copied_bytes = 23;
-    info.history_seconds = Some(27);
+    info.details.history_seconds = Some(27);
     info.sites.preferred = vec!["node1".into()];
     info.sites.lags_ms = vec![("node3".into(), Some(1500)), ("node4".into(), None)];
     Statistics {

@@ -47,7 +47,7 @@ impl NodeLoop {
     pub(super) fn statistics(&self) -> Statistics {
         let mut info = self.node.info();
         info.sites = self.node.sites(self.clock.now());
-        info.history_seconds = self.node.history_seconds(self.clock.now());
+        info.details.history_seconds = self.node.history_seconds(self.clock.now());
         Statistics {
             node: self.node.statistics(self.clock.now()),
             backlog: self.node.backlog(self.clock.now()),

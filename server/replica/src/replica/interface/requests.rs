@@ -66,7 +66,7 @@ impl Replica {
                 info.warnings
                     .extend(self.short_history(now).map(|short| short.warning));
                 info.sites = self.sites(now);
-                info.history_seconds = self.history_seconds(now);
+                info.details.history_seconds = self.history_seconds(now);
                 Answer::NodeInfo(info)
             }
             Request::Roster(roster) if !roster.is_change() => Answer::Roster(Ok(self.member_list()).into()),

@@ -186,7 +186,10 @@ impl Survey {
         }
         self.limits.remarks().for_each(|remark| eprintln!("{remark}"));
         // An undo can go to any node, so the shortest history counts.
-        let ages = infos.values().flatten().filter_map(|info| info.history_seconds);
+        let ages = infos
+            .values()
+            .flatten()
+            .filter_map(|info| info.details.history_seconds);
         if let Some(age) = ages.min().map(Duration::from_secs) {
             eprintln!("history reaches back {}", format_duration(age));
         }
@@ -661,7 +664,7 @@ mod tests {
     fn a_history_that_only_gets_older_is_no_change_to_watch() {
         let survey = |history_seconds| {
             let mut info = NodeInfo::new(None, raftkv_protocol::ClusterVersion::V1);
-            info.history_seconds = Some(history_seconds);
+            info.details.history_seconds = Some(history_seconds);
             let info = Some(info);
             Survey {
                 nodes: vec![Found {
