@@ -4,7 +4,7 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use raftkv_core::internal::{Found, Input, Output, Patience, ReadOptions, Replica, Start};
-use raftkv_core::replica::{Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, ScrubConfig, Token};
 use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{Address, CheckedCommand, Introduction, Limits, NodeId, NodeName, Request};
 use raftkv_raft::{Config, Time};
@@ -105,24 +105,19 @@ impl Single {
     }
 }
 
-fn config() -> NodeConfig {
+fn config() -> ReplicaSettings {
     let (name, address) = (NodeName::from("node1"), Address::from("127.0.0.1:7001"));
-    NodeConfig {
-        introduction: Introduction {
-            name: name.clone(),
-            identity: NodeId(1),
-            address: address.clone(),
-            http: None,
-            peers: vec![(name, address)],
-            heard: Vec::new(),
-            formed: None,
-        },
-        raft: Config::default(),
-        limits: Limits::default(),
+    let introduction = Introduction {
+        name: name.clone(),
+        identity: NodeId(1),
+        address: address.clone(),
+        http: None,
+        peers: vec![(name, address)],
+        heard: Vec::new(),
+        formed: None,
+    };
+    ReplicaSettings {
         max_pending_requests: 2 * BATCH,
-        page_readers: 4,
-        join: None,
-        leader_wait: Duration::from_secs(1),
         store: StoreConfig {
             memtables_bytes: u64::MAX,
             ..StoreConfig::default()
@@ -132,7 +127,6 @@ fn config() -> NodeConfig {
             freeze_age: Duration::MAX,
             ..RetentionConfig::default()
         },
-        scrub: ScrubConfig::default(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..ReplicaSettings::new(introduction)
     }
 }

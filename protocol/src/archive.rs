@@ -11,13 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::{ClusterId, ClusterVersion, HistoryEpoch, LeaseId, Revision};
 pub use state::{STATE_MAGIC, StatePart, StateReader, StateRecord, StateSummary};
 
-/// Maximum number of leases for [`ArchiveRequest::Changes`], whose answer lists all of them. Later archivers read them
-/// in pages.
-pub const MAX_ARCHIVED_LEASES: usize = 2_000_000;
-
 /// A request of an archiver. None changes a key. Each is answered by a [`BackupPiece`](crate::BackupPiece).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ArchiveRequest {
     /// Begins a backup, unless the node has another history than this one.
     Begin(Source),

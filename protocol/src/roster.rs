@@ -168,11 +168,10 @@ impl MemberList {
 
 /// A request that refers to members by their public ids.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum RosterRequest {
     /// Returns the list of the receiving node, also without a leader.
     List,
-    /// Changes the list, from cluster version 2 on. Executed by the leader.
+    /// Changes the list. Executed by the leader.
     Change(RosterChange),
     /// Its answer is [`Answer::Members`](crate::Answer::Members). Unstable.
     #[doc(hidden)]

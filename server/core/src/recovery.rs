@@ -48,51 +48,6 @@ pub use salvage::{Remains, SalvageTarget};
 /// Size of each read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;
 
-/// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
-pub const MUTANTS: &[(&str, &str)] = &[
-    (
-        "pieces_of_any_revision_fit",
-        "a state takes the records of another flush without the changes in between (R123)",
-    ),
-    (
-        "tables_of_any_flush_fit",
-        "a state takes the leases of a flush at which they were others (R123)",
-    ),
-    (
-        "mend_takes_another_revision",
-        "a damaged value is replaced by an older one of the same length (R123)",
-    ),
-    (
-        "diverged_node_sends_pieces",
-        "a node in quarantine sends its rows to a damaged one (R123)",
-    ),
-    (
-        "mend_ends_with_lacking_values",
-        "a node serves again before it has all lost values (R124)",
-    ),
-    (
-        "test_restore_supersedes",
-        "a test restore at the address of a member fences the cluster of its backup (R110)",
-    ),
-    (
-        "recovery_counts_from_one_again",
-        "the log of a recovered cluster begins at index 1 again",
-    ),
-    (
-        "recovery_gives_names_again",
-        "a recovered cluster assigns revisions, and ids of sessions and leases, that the old one may have \
-         assigned in lost entries",
-    ),
-    (
-        "recovery_keeps_the_old_cluster",
-        "a recovered directory continues as a member of the old cluster (R65)",
-    ),
-    (
-        "recovery_leaves_the_uncommitted_out",
-        "a recovery only uses log entries that this node knew to be committed",
-    ),
-];
-
 /// Errors of a recovery.
 #[derive(Debug, Error)]
 #[allow(missing_docs)]

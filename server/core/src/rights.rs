@@ -15,7 +15,7 @@
 mod planted;
 
 use raftkv_protocol::internal::BACKUP_ROLE;
-use raftkv_protocol::{ClusterVersion, Failure, Guard, HistorySubject, KeySpan, Keys, Permission, Request};
+use raftkv_protocol::{Failure, Guard, HistorySubject, KeySpan, Keys, Permission, Request};
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{RoleName, Time};
 
@@ -249,30 +249,16 @@ pub struct Edition {
 impl Edition {
     /// The edition after a poll of the node; `None`: it equals this one.
     #[must_use]
-    #[deprecated(note = "it belongs to `Node`, which is deprecated")]
-    #[allow(deprecated)]
-    pub fn next(&self, node: &crate::replica::Node, now: Time) -> Option<Edition> {
-        self.after_poll(&node.replica, now)
-    }
-
-    /// Like [`Edition::next`]. The method is unstable.
-    #[doc(hidden)]
-    #[must_use]
     pub fn after_poll(&self, node: &Replica, now: Time) -> Option<Edition> {
         let (store, raft) = (node.store()?, node.raft()?);
         let (users, has_caught_up) = (store.auth(), node.has_caught_up());
-        let can_have_users = match has_caught_up {
-            true => store.cluster_version() > ClusterVersion::V1,
-            false => node.info().cluster_version > Some(ClusterVersion::V1),
-        };
         let is_follower = raft.role() != RoleName::Leader;
         let knows_users = node.knows_users(now);
         let freshness = Freshness {
             has_caught_up,
             knows_users,
-            must_catch_up: !node.knows_cluster()
-                || (can_have_users && (node.leader_term(now).is_some() || !knows_users)),
-            may_lag: users.is_enabled() || (is_follower && (can_have_users || !has_caught_up)),
+            must_catch_up: !node.knows_cluster() || node.leader_term(now).is_some() || !knows_users,
+            may_lag: users.is_enabled() || is_follower,
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());
         let charges_callers = users.is_enabled() && store.charges_callers();

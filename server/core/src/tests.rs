@@ -83,25 +83,6 @@ fn log_reaches_no_clock_no_network_and_no_file_but_through_its_disk() {
     assert!(!writer.is_empty(), "the exception is not needed any more");
 }
 
-#[cfg(feature = "simulation")]
-#[test]
-fn planted_bugs_are_listed_and_the_lists_are_true() {
-    let lists = [
-        crate::replica::MUTANTS,
-        crate::watch::MUTANTS,
-        crate::log::simulation::MUTANTS,
-        crate::store::base::MUTANTS,
-        crate::store::history::simulation::MUTANTS,
-        crate::recovery::MUTANTS,
-        crate::life::MUTANTS,
-    ];
-    let listed = lists.into_iter().flatten().map(|(name, _)| (*name).to_owned());
-    let used = ["log/src", "store/src", "replica/src", "core/src"]
-        .into_iter()
-        .flat_map(|folder| raftkv_raft::simulation::names_in_sources(&in_server(folder), "mutant").unwrap());
-    assert_eq!(std::collections::BTreeSet::from_iter(used), listed.collect());
-}
-
 #[test]
 fn the_guard_sees_what_it_forbids() {
     let text = "use std::fs;\n// tokio in a comment\nmod tests {\nuse std::net;";

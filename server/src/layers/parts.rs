@@ -7,7 +7,6 @@ use super::{Layers, code_lines, is_of_name, layer_of, modules_of, sources};
 
 /// The modules of `replica`.
 const REPLICA: Layers = &[
-    &["released"],
     &["interface"],
     &["formed"],
     &["repair"],
@@ -17,7 +16,6 @@ const REPLICA: Layers = &[
     &["peers"],
     &["shared"],
     &["types"],
-    &["planted"],
 ];
 
 /// The modules of `store`.

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use raftkv_protocol::internal::ExtensionCommand;
+use raftkv_protocol::AuthCommand;
 use raftkv_protocol::{
     Answer, CheckedCommand, ClusterVersion, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Owner,
     Record, Revision, SessionId, decode_command, split_guard,
@@ -300,9 +300,9 @@ impl Model {
                 idempotency_key,
                 command,
             } => return self.execute_named(idempotency_key, command),
-            Command::Auth(ref change) => match ExtensionCommand::of(change) {
-                Some(ExtensionCommand::Forget(forgetting)) => self.forget(forgetting),
-                Some(ExtensionCommand::ExpectArchive(_)) | None => self.change_users(change),
+            Command::Auth(ref change) => match **change {
+                AuthCommand::Forget(forgetting) => self.forget(forgetting),
+                _ => self.change_users(change),
             },
             Command::GrantLease { id, ttl_ms } => self.grant_lease(id, ttl_ms),
             Command::RenewLeases { ref ids } => self.renew_leases(ids),

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::internal::{ExtensionAnswer, Forgetting, Holdings, KeyTerms};
+use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
 use raftkv_protocol::{
     Answer, ClusterVersion, Command, ErrorCode, Guard, LeaseId, MAX_TTL_MS, Once, Owner, Revision,
     SESSION_WINDOW, SessionId, Txn, decode_command, split_guard,
@@ -326,8 +326,8 @@ impl Model {
             self.names.set(index, &at, None);
         }
         let (keys, has_more) = (0, false);
-        let answer = ExtensionAnswer::Holdings(Holdings::Forgotten { keys, has_more });
-        Ok(Answer::Auth(Box::new(answer.into())))
+        let answer = raftkv_protocol::AuthAnswer::Holdings(Holdings::Forgotten { keys, has_more });
+        Ok(Answer::Auth(Box::new(answer)))
     }
 
     /// Returns the size of all answers that were ever stored under idempotency keys, or a little more.

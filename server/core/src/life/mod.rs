@@ -56,31 +56,6 @@ pub use open::{Opened, Recheck};
 pub use simulated::SimulatedDirectory;
 pub use survey::members_in;
 
-/// Planted bugs of this module with their effects. See [`raftkv_raft::simulation`].
-#[cfg(any(test, feature = "simulation"))]
-pub const MUTANTS: &[(&str, &str)] = &[
-    (
-        "fetch_begins_one_entry_late",
-        "a read of the log leaves out the first entry that was asked for (I4)",
-    ),
-    (
-        "log_dropped_by_the_repair",
-        "a node drops the log after its damaged state (R82)",
-    ),
-    (
-        "X22_wiped_disk_keeps_identity",
-        "the identity follows from the name, so a node with a wiped disk has its old one (R44)",
-    ),
-    (
-        "survey_opens_the_engine",
-        "a start opens the LSM store, which deletes unlisted files, before it has checked them (R95)",
-    ),
-    (
-        "rejoin_deletes_the_state",
-        "an admitted node deletes its state before it has received another (R96)",
-    ),
-];
-
 /// What a start needs to know besides the directory.
 #[derive(Clone, Debug)]
 pub struct Settings {

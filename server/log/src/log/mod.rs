@@ -32,8 +32,6 @@ mod record;
 mod recovery;
 mod replay;
 mod segment;
-#[cfg(feature = "simulation")]
-pub mod simulation;
 mod spare;
 #[cfg(test)]
 mod tests;

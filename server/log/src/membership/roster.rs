@@ -387,8 +387,8 @@ mod tests {
     #[test]
     fn the_decisions_of_release_0_6_precede_the_former_addresses() {
         let mut roster = Roster::default();
-        roster.decisions.places.insert("a".into(), 4);
-        roster.decisions.dismissed.insert(ClusterId(6), 8);
+        roster.decisions.padding.0.insert("a".into(), 4);
+        roster.decisions.padding.1.insert(ClusterId(6), 8);
         let bytes = roster.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08\0");
         assert_eq!(Roster::decode(&bytes).as_ref(), Ok(&roster));

@@ -60,13 +60,3 @@ fn no_source_file_is_longer_than_500_lines() {
         assert!(lines <= 500, "{} has {lines} lines", path.display());
     }
 }
-
-/// A mutant that is planted and not listed never runs, and one that is listed and not planted tests nothing.
-#[test]
-#[cfg(feature = "simulation")]
-fn mutants_are_listed_and_used() {
-    use raftkv_raft::simulation::{MUTANTS, names_in_sources};
-    let used = names_in_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), "mutant").unwrap();
-    let listed = MUTANTS.iter().map(|(name, _)| (*name).to_owned()).collect();
-    assert_eq!(used, listed);
-}

@@ -246,7 +246,7 @@ impl Formed {
         let mut is_repairable = true;
         match input {
             Input::Cancelled(tokens) => self.cancel(now, &tokens, out),
-            Input::Message(message) => self.handle_message(now, message, out),
+            Input::Peer(PeerMessage::Node(message)) => self.handle_message(now, message, out),
             Input::Peer(PeerMessage::Raft(message)) => self.step(now, message, out),
             Input::Peer(PeerMessage::Introduce(theirs)) => self.peers.meet(&mut self.core, now, &theirs, out),
             Input::Peer(PeerMessage::Bootstrap(_)) => mark("founding ignored by a formed node"),

@@ -7,7 +7,7 @@
 //!     carry out every output, in order
 //! ```
 //! There is no clock, randomness or I/O in this folder: time and a seed are arguments, and everything else
-//! leaves as an output. That interface is unstable, so that it can grow. The deprecated [`Node`] is an adapter around it.
+//! leaves as an output.
 //!
 //! # Invariants
 //! - A node that has a log keeps it. A node without a log has no vote and serves no requests.
@@ -17,16 +17,14 @@
 //!   be lost, and ends as `no_leader`.
 //! - A linearizable read is served by the node that received it, from its own store, once that has applied
 //!   the read index (R68, R69). It changes nothing, so each of its failures may be `no_leader` or `overloaded`.
-//! - A request waits for a leader for at most [`NodeConfig::leader_wait`], and for anything else until its
+//! - A request waits for a leader for at most [`ReplicaSettings::leader_wait`], and for anything else until its
 //!   deadline. A node that has had no leader for that time refuses at once. Only a request with `Patience::Deadline` waits on.
-//! - At most [`NodeConfig::max_pending_requests`] requests are pending; further ones are refused at once.
+//! - At most [`ReplicaSettings::max_pending_requests`] requests are pending; further ones are refused at once.
 //!
 //! # Parts
 //! Imports lead only downwards, and parts in one group do not import each other. `server/src/layers/parts.rs`
 //! tests that.
 //! ```text
-//! released/    the deprecated interface, an adapter
-//!
 //! interface/   Replica: its start, inputs and outputs
 //!
 //! formed/      a node in a cluster: runs the parts below in their order
@@ -50,10 +48,7 @@
 mod formed;
 mod interface;
 mod peers;
-#[cfg(any(test, feature = "simulation"))]
-mod planted;
 mod reading;
-mod released;
 mod repair;
 mod shared;
 mod storage;
@@ -73,8 +68,6 @@ pub mod unstable {
     pub use crate::replica::peers::standing::FOUNDING_WAIT;
     pub use crate::replica::peers::standing::loss::RemainingFiles;
     pub use crate::replica::reading::ranges::MAX_RANGE_READS;
-    #[cfg(any(test, feature = "simulation"))]
-    pub use crate::replica::released::access;
     pub use crate::replica::shared::input::{Handled, Input, Patience, ReadOptions};
     pub use crate::replica::shared::mode::{Gate, Handshake, Mode, Outage};
     pub use crate::replica::shared::space::Measurement;
@@ -92,10 +85,6 @@ pub use formed::statistics::{
     FollowerStatistics, FormedStatistics, LogStatistics, MemtablesStatistics, NodeStatistics,
 };
 pub use peers::standing::loss::{DamagedFiles, DataLoss};
-#[cfg(any(test, feature = "simulation"))]
-pub use planted::MUTANTS;
-#[allow(deprecated)]
-pub use released::{Effect, Event, Node};
 pub use repair::integrity::{CompletePass, ScrubStatus};
 pub(crate) use shared::input::Input;
 pub use shared::space::DiskStatistics;
@@ -103,10 +92,10 @@ pub use shared::status::NO_LEADER_FOR_CHANGE;
 pub use shared::warnings::{Warning, WarningKind};
 pub use transfer::backups::place_after_history;
 pub use types::carried::{
-    ForwardOutcome, Hop, LookupNumber, PartTaken, ReceivedState, SnapshotNumber, Token, WatchBegin,
+    ForwardOutcome, Hop, LookupNumber, ReceivedState, SnapshotNumber, Token, WatchBegin,
 };
 pub use types::config::{
-    HistoryDefaults, MemoryDefaults, NodeConfig, Restored, RestoredLog, RestoredState, RetentionConfig,
+    HistoryDefaults, MemoryDefaults, ReplicaSettings, Restored, RestoredLog, RestoredState, RetentionConfig,
     ScrubConfig,
 };
 pub use types::damage_record::DamageRecord;

@@ -71,8 +71,6 @@ pub(super) struct Rules {
     pub(super) has_authors_in_events: bool,
     /// True if the files of history may have values in compressed form.
     pub(super) compresses_events: bool,
-    /// True if [`Command::WallTime`] records the wall-clock time. Otherwise the stamp of a tick does.
-    pub(super) has_wall_time_command: bool,
     /// True if no member puts the key of login tokens into backups (`tables/auth/login_key.rs`).
     pub(super) has_private_keys: bool,
     /// True if the results for idempotency keys are receipts in the LSM store (`tables/once.rs`).
@@ -131,7 +129,6 @@ impl Rules {
         stores_values_apart: false,
         has_authors_in_events: false,
         compresses_events: false,
-        has_wall_time_command: false,
         has_private_keys: false,
         has_receipts: false,
         max_receipts: 10_000_000,
@@ -164,7 +161,6 @@ impl Rules {
         stores_values_apart: true,
         has_authors_in_events: true,
         compresses_events: true,
-        has_wall_time_command: true,
         ..Rules::V1
     };
 

@@ -79,8 +79,6 @@ pub use catching_up::compacted;
 pub use catching_up::{Page, PageWanted, Window, WindowRead};
 pub use hub::{Begin, Effect, Hub, HubSettings, Output, Start};
 pub use places::{Place, Places};
-#[cfg(any(test, feature = "simulation"))]
-pub use planted::MUTANTS;
 pub use queues::shared_charge;
 pub use reader::{Reader, Records};
 

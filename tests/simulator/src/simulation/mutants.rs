@@ -1,24 +1,18 @@
 //! The names of all planted bugs, and a blind search that measures how soon the usual runs find each.
 
-use raftkv_raft::simulation as core;
-
 use super::search::run_seed;
 use super::search::thread_cpu_seconds;
 
-/// Returns name and description of all planted bugs.
-#[must_use]
-pub fn known() -> Vec<(&'static str, &'static str)> {
-    let lists = [
-        core::MUTANTS,
-        raftkv_core::replica::MUTANTS,
-        raftkv_core::log::simulation::MUTANTS,
-        raftkv_core::store::base::MUTANTS,
-        raftkv_core::store::history::simulation::MUTANTS,
-        raftkv_core::watch::MUTANTS,
-        raftkv_core::recovery::MUTANTS,
-        raftkv_core::life::MUTANTS,
-    ];
-    lists.into_iter().flatten().copied().collect()
+/// The bug that a line of `tests/planted/bugs.txt` describes; `None`: it is another kind of line.
+pub(super) fn described_by(line: &str) -> Option<&str> {
+    line.split(' ').next()?.strip_suffix(':')
+}
+
+/// Returns the names of all planted bugs.
+pub fn known() -> impl Iterator<Item = &'static str> {
+    include_str!("../../../planted/bugs.txt")
+        .lines()
+        .filter_map(described_by)
 }
 
 /// Returns the planted bug with this name.
@@ -26,9 +20,9 @@ pub fn known() -> Vec<(&'static str, &'static str)> {
 /// # Errors
 /// If there is none.
 pub fn named(name: &str) -> Result<&'static str, String> {
-    let found = known().into_iter().find(|(known, _)| *known == name);
+    let found = known().find(|known| *known == name);
     let missing = || format!("there is no planted bug {name}; tests/planted/bugs.txt lists all");
-    found.map(|(name, _)| name).ok_or_else(missing)
+    found.ok_or_else(missing)
 }
 
 /// Result of the blind search for one bug.

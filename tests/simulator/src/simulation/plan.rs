@@ -488,6 +488,9 @@ pub struct Plan {
     /// Highest cluster version of the old build; `None`: the seed decides.
     #[serde(default)]
     pub old_version: Option<u8>,
+    /// The time at which the operator stops all nodes, and starts them with the present release.
+    #[serde(default)]
+    pub full_upgrade_at_us: Option<u64>,
     /// The machine for whose place a second process keeps asking, if any.
     #[serde(default)]
     pub impostor_of: Option<usize>,
@@ -629,6 +632,7 @@ impl Plan {
             busy: false,
             upgrade_pause_us: 0,
             old_version: None,
+            full_upgrade_at_us: None,
             impostor_of: None,
             only_invariant: None,
             buggify: false,

@@ -51,7 +51,9 @@ pub fn read(path: &Path) -> Result<Vec<Row>, String> {
     let text = std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))?;
     let lines = text.lines().zip(1..);
     lines
-        .filter(|(line, _)| !line.trim().is_empty() && !line.starts_with('#'))
+        .filter(|(line, _)| {
+            !line.trim().is_empty() && !line.starts_with('#') && mutants::described_by(line).is_none()
+        })
         .map(|(line, number)| {
             Row::parse(line, &profiles).map_err(|error| format!("{}:{number}: {error}", path.display()))
         })

@@ -225,7 +225,9 @@ fn draw_upgrades(plan: &mut Plan, profile: &Profile) {
     let rng = &mut stream(plan.seed, Stream::Upgrades, 0);
     if profile.has(Part::Upgrades, rng.u32(..4) == 0 && !plan.kinds.is_empty()) {
         plan.upgrade_pause_us = log_uniform(rng, 100_000, plan.length_us / 4);
-        plan.old_version = Some(rng.u8(1..ClusterVersion::HIGHEST.0));
+        // Today's code can write version 1 only while nothing needs a roster, so profiles and sweeps cover it.
+        plan.old_version = Some(rng.u8(2..ClusterVersion::HIGHEST.0));
+        plan.full_upgrade_at_us = rng.bool().then(|| rng.u64(1..plan.length_us));
     }
 }
 

@@ -15,10 +15,10 @@ use super::steps::{
     write_request,
 };
 use raftkv_core::internal::Input;
-use raftkv_core::replica::{NodeConfig, WarningKind};
+use raftkv_core::replica::{ReplicaSettings, WarningKind};
 
 /// A cluster whose leader has recorded the time of day.
-fn ready(configs: Vec<NodeConfig>) -> Cluster {
+fn ready(configs: Vec<ReplicaSettings>) -> Cluster {
     let mut cluster = timed(configs);
     cluster.run_for(Duration::from_secs(1));
     cluster

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, Previous, Request, Test, Txn,
+    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, PeerMessage, Previous, Request, Test, Txn,
 };
 
 use super::steps::{Cluster, Moves, code, from, get, put, transfer, two_sites, write_request};
@@ -38,8 +39,8 @@ fn health(cluster: &Cluster, machine: usize) -> (bool, bool) {
 fn a_leader_with_a_backlog_stays_ready_and_no_answer_blames_a_missing_leader() {
     let mut cluster = Cluster::ready(1);
     let leader = cluster.leader().expect("a leader");
-    // Older followers report no waits, so the leader has no successor.
-    cluster.set_old_builds(&[(leader + 1) % 3, (leader + 2) % 3]);
+    // Without reports of waits, the leader has no successor.
+    cluster.loses = Some(|message| matches!(message, PeerMessage::Node(NodeMessage::Waits { .. })));
     cluster.silence_base(leader);
     let first = cluster.ask(leader, range());
     let second = cluster.ask(leader, range());

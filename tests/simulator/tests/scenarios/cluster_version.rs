@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    AuthCommand, CheckedCommand, Command, ErrorCode, LeaseId, LimitScope, Limits, RateLimit, Request,
+    AuthCommand, CheckedCommand, Command, ErrorCode, LeaseId, LimitScope, Limits, MembershipMessage,
+    PeerMessage, RateLimit, Request,
 };
 
 use super::steps::{Cluster, add, add_held, code, config, granted, is_ready, joiner, name, refusal};
@@ -42,16 +43,27 @@ fn a_new_cluster_has_the_highest_version_that_all_founders_can_apply() {
 }
 
 #[test]
+fn a_new_cluster_waits_for_the_report_of_each_founder() {
+    let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), 701);
+    cluster.loses = Some(|message| matches!(message, PeerMessage::Membership(MembershipMessage::Version(_))));
+    (0..3).for_each(|machine| cluster.start(machine));
+    cluster.run_for(Duration::from_secs(3));
+    assert!(!cluster.is_formed(0));
+    cluster.loses = None;
+    cluster.run_until("all are ready", Cluster::all_ready);
+}
+
+#[test]
 fn a_raise_names_each_old_or_absent_member_and_learner() {
-    let mut old_builds = vec![0, 2, 3];
+    let mut old_builds = vec![2, 3];
     let mut cluster = with_old_builds(&old_builds);
     assert_eq!(code(&cluster.call(0, add_held(name(4)))), None);
-    for old in [0, 2, 3] {
+    for old in [2, 3] {
         assert_refused(
             &mut cluster,
             1,
             RAISE,
-            &format!("{} reports no version", name(old + 1)),
+            &format!("{} can apply only version 1", name(old + 1)),
         );
         old_builds.remove(0);
         cluster.set_old_builds(&old_builds);
@@ -77,33 +89,18 @@ fn an_old_build_is_admitted_only_after_its_upgrade() {
 }
 
 #[test]
-fn a_command_of_a_higher_version_is_refused_until_the_raise() {
-    let mut cluster = with_old_builds(&[2]);
-    let write = || Request::Write(CheckedCommand::authors(Vec::new(), Vec::new()));
-    let logged = |cluster: &Cluster| cluster.logged(0, |command| matches!(command, Command::Authors { .. }));
-    for machine in [0, 1] {
-        let failure = cluster.call(machine, write()).outcome.unwrap_err();
-        assert_eq!(failure.code, ErrorCode::BadRequest);
-        assert!(
-            failure.message.ends_with("kvctl cluster-version raise"),
-            "{failure}"
-        );
-    }
-    assert_eq!(logged(&cluster), 0);
-    cluster.set_old_builds(&[]);
-    assert_eq!(code(&cluster.call(0, RAISE)), None);
-    assert_eq!(code(&cluster.call(1, write())), None);
-    assert_eq!(logged(&cluster), 1);
-}
-
-#[test]
-fn a_rate_limit_needs_version_3_and_ends_everywhere_without_another_write() {
+fn a_rate_limit_is_refused_until_the_raise_and_ends_everywhere_without_another_write() {
     let mut cluster = with_old_builds(&[2]);
     let mut limit = RateLimit::new(LimitScope::User("batch".into()));
     (limit.calls_per_second, limit.duration_ms) = (Some(1), Some(5000));
     let set = || Request::Write(CheckedCommand::auth(AuthCommand::SetLimit(limit.clone())));
-    let failure = cluster.call(1, set()).outcome.unwrap_err();
-    assert!(failure.message.contains("needs cluster version 3"), "{failure}");
+    for machine in [0, 1] {
+        assert_refused(&mut cluster, machine, set(), "needs cluster version 3");
+    }
+    assert_eq!(
+        cluster.logged(0, |command| matches!(command, Command::Auth(_))),
+        0
+    );
     cluster.set_old_builds(&[]);
     assert_eq!(code(&cluster.call(0, RAISE)), None);
     assert_eq!(code(&cluster.call(1, set())), None);
@@ -127,12 +124,14 @@ fn a_retry_gets_the_first_lease_whatever_id_it_has_drawn_and_across_a_raise() {
             idempotency_key,
             command: checked(&Command::GrantLease { id: None, ttl_ms }).encoded(),
         });
-        once.draw_id(None, random);
+        if random != 0 {
+            once.draw_id(None, random);
+        }
         Request::Write(once)
     };
-    let counted = granted(&cluster.call(1, grant(b"before", 60_000, 1)));
+    // Below version 4, no drawn id has preceded the command.
+    let counted = granted(&cluster.call(1, grant(b"before", 60_000, 0)));
     assert!(counted >= LeaseId::FIRST_OF_SERVER);
-    assert_eq!(granted(&cluster.call(0, grant(b"before", 60_000, 2))), counted);
     cluster.set_old_builds(&[]);
     assert_eq!(code(&cluster.call(0, RAISE)), None);
     assert_eq!(granted(&cluster.call(0, grant(b"before", 60_000, 3))), counted);

@@ -1,5 +1,6 @@
 //! A replica whose state differs from the others is detected, stops serving, and reports since when.
 
+use raftkv_protocol::PeerMessage;
 use std::time::Duration;
 
 use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
@@ -138,7 +139,10 @@ fn r123_a_node_in_quarantine_sends_no_pieces() {
         };
         let (now, mut outputs) = (cluster.now, Vec::new());
         let node = cluster.node_mut(machine);
-        node.handle(now, Input::Message(NodeMessage::AskPieces(Box::new(request))));
+        node.handle(
+            now,
+            Input::Peer(PeerMessage::Node(NodeMessage::AskPieces(Box::new(request)))),
+        );
         node.poll(now, &mut outputs);
         outputs.iter().any(|output| matches!(output, Output::Mend(_)))
     });

@@ -1,5 +1,6 @@
 //! A cluster that has a quorum keeps serving, beside other clusters and older copies. Only a recovery fences it.
 
+use raftkv_protocol::PeerMessage;
 use std::time::Duration;
 
 use raftkv_core::internal::Input;
@@ -245,7 +246,7 @@ fn r110_only_the_answer_to_a_call_from_the_address_of_a_member_fences() {
             successor: ClusterId(9),
             address: address(number),
         };
-        cluster.tell(0, Input::Message(answer));
+        cluster.tell(0, Input::Peer(PeerMessage::Node(answer)));
         assert_eq!(is_fenced(&cluster, 0), fences);
     }
     // The other members do not follow.

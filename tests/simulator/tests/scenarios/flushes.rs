@@ -10,7 +10,7 @@ use super::steps::{
     Cluster, Moves, code, config, delete, found, get, hashes_agree, put, put_if, put_with_ttl, tiny,
     write_many, write_request,
 };
-use raftkv_core::replica::{NodeConfig, RetentionConfig};
+use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
 
 fn ready() -> Cluster {
     let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 7);
@@ -31,7 +31,7 @@ fn value(cluster: &mut Cluster, key: &str) -> (String, u64) {
 /// Each write takes a block of the log files, however small it is.
 #[test]
 fn many_small_writes_end_a_memtable() {
-    let configs = (1..=3).map(|number| NodeConfig {
+    let configs = (1..=3).map(|number| ReplicaSettings {
         retention: RetentionConfig {
             freeze_log_writes: 30,
             ..RetentionConfig::default()
@@ -344,7 +344,7 @@ fn a_follower_reads_nothing_from_disk_for_a_transaction_that_only_reads() {
 
 /// Restarts a single node `runs` times, and lets each process `work`. Returns the most entries that its log had at a start.
 fn longest_log(retention: RetentionConfig, runs: usize, work: impl Fn(&mut Cluster)) -> u64 {
-    let node = NodeConfig {
+    let node = ReplicaSettings {
         retention: RetentionConfig {
             log_tail_entries: 999,
             ..retention

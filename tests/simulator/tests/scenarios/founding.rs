@@ -6,8 +6,8 @@ use super::steps::{
     Cluster, Moves, add, address, code, config, has, is_ready, joiner, name, remove, voters, why_not_ready,
     write,
 };
-use raftkv_core::internal::{FOUNDING_WAIT, ReplicaSettings};
-use raftkv_core::replica::{LogEvent, NodeConfig, WarningKind};
+use raftkv_core::internal::FOUNDING_WAIT;
+use raftkv_core::replica::{LogEvent, ReplicaSettings, WarningKind};
 
 const BACKUP: Option<u64> = Some(7);
 const A_WHILE: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ fn start(cluster: &mut Cluster, machine: usize, former: &[usize]) {
     let settings = ReplicaSettings {
         contacts: contacts.collect(),
         founding_wait: FOUNDING_WAIT,
-        ..config.into()
+        ..config
     };
     cluster.start_with(machine, |start| start.settings = settings);
 }
@@ -150,11 +150,10 @@ fn a_restored_node_without_peers_serves_beside_the_cluster_that_lists_it() {
 }
 
 /// The flags of a restored node with `--initial-cluster-state existing`.
-fn existing(number: usize, listed: &[usize]) -> NodeConfig {
+fn existing(number: usize, listed: &[usize]) -> ReplicaSettings {
     let others = listed.iter().filter(|other| **other != number);
-    let others: Vec<_> = others.map(|other| address(*other).to_string()).collect();
-    NodeConfig {
-        join: Some(others.join(",").as_str().into()),
+    ReplicaSettings {
+        join: others.map(|other| address(*other)).collect(),
         ..config(number, listed)
     }
 }
@@ -162,7 +161,7 @@ fn existing(number: usize, listed: &[usize]) -> NodeConfig {
 #[test]
 fn restored_nodes_form_one_cluster_with_any_flags_and_in_any_order() {
     let all = [1, 2, 3];
-    let only_joins = |number| NodeConfig {
+    let only_joins = |number| ReplicaSettings {
         join: existing(number, &all).join,
         ..config(number, &[])
     };

@@ -1,9 +1,10 @@
 //! How far back the history reaches, and the warning that a limit has shortened it (R171).
 
+use raftkv_protocol::PeerMessage;
 use std::time::Duration;
 
 use raftkv_core::internal::{Input, Measurement};
-use raftkv_core::replica::NodeConfig;
+use raftkv_core::replica::ReplicaSettings;
 use raftkv_protocol::internal::{HistoryCut, HistoryLimit, NodeMessage};
 use raftkv_protocol::{Answer, Command, Request, Revision};
 
@@ -16,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR_US: u64 = 3_600_000_000;
 
 /// A node that keeps 40 changes, for at most this time.
-fn keeping(seconds: u64, number: usize) -> NodeConfig {
+fn keeping(seconds: u64, number: usize) -> ReplicaSettings {
     let mut config = tiny(number);
     config.retention.history.max_age_us = seconds * 1_000_000;
     config
@@ -25,7 +26,7 @@ fn keeping(seconds: u64, number: usize) -> NodeConfig {
 /// Three ready nodes that keep history for two minutes, and a machine for a fourth one.
 fn three_and_a_spare() -> Cluster {
     let retention = keeping(120, 1).retention;
-    let spare = NodeConfig {
+    let spare = ReplicaSettings {
         retention,
         ..joiner(4, 1)
     };
@@ -247,7 +248,10 @@ fn r171_a_cut_that_was_never_committed_does_not_count() {
         log_time_us: cluster.node(0).log_time_us(cluster.now).unwrap(),
         limit: HistoryLimit::LowDisk,
     };
-    cluster.tell(0, Input::Message(NodeMessage::HistoryCut { identity, cut }));
+    cluster.tell(
+        0,
+        Input::Peer(PeerMessage::Node(NodeMessage::HistoryCut { identity, cut })),
+    );
     cluster.run_for(5 * SECOND);
     assert_eq!(limits(&cluster, 3), [None; 3]);
 }

@@ -72,7 +72,7 @@ fn an_empty_node_rejoins_if_its_cluster_has_left_all_addresses_of_its_flags() {
     ] {
         let mut cluster = Cluster::new((1..=7).map(|number| config(number, &[1, 2, 3])).collect(), 42);
         // A cluster that an old release has founded stays at version 1 until the raise.
-        cluster.set_old_builds(if is_recorded { &[] } else { &[0] });
+        cluster.set_old_builds(if is_recorded { &[] } else { &[1] });
         (0..3).for_each(|machine| cluster.start(machine));
         wait_for(&mut cluster, 0..3);
         cluster.set_old_builds(&[]);

@@ -7,7 +7,6 @@ use raftkv_core::store::snapshot::Contents;
 
 fn with_users(seed: u64) -> Cluster {
     let mut cluster = Cluster::ready(seed);
-    assert_eq!(code(&cluster.call(0, Request::RaiseClusterVersion)), None);
     assert_eq!(code(&cluster.call(0, put("k", "v"))), None);
     enable_users(&mut cluster);
     cluster

@@ -13,7 +13,7 @@ use super::steps::{
     Cluster, Moves, add, add_held, address, code, config, found, get, is_ready, joiner, name, promote, put,
     refusal, remove, replace, three_and, tiny, transfer, voters, why_not_ready, write, write_many,
 };
-use raftkv_core::replica::{LogEvent, NodeConfig};
+use raftkv_core::replica::{LogEvent, ReplicaSettings};
 
 fn members(response: &Response) -> Vec<Member> {
     match &response.outcome {
@@ -227,9 +227,9 @@ fn member_is_not_replaced_by_itself() {
 
 #[test]
 fn node_that_joins_answers_a_leader_that_its_log_does_not_name_yet() {
-    let mut configs: Vec<NodeConfig> = (1..=3).map(tiny).collect();
-    configs.extend([4, 5].map(|number| NodeConfig {
-        join: Some(address(1)),
+    let mut configs: Vec<ReplicaSettings> = (1..=3).map(tiny).collect();
+    configs.extend([4, 5].map(|number| ReplicaSettings {
+        join: vec![address(1)],
         ..tiny(number)
     }));
     let mut cluster = Cluster::new(configs, 233);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::Consistency;
 
 use super::steps::{Cluster, config, found, get, put};
-use raftkv_core::replica::{MemoryDefaults, NodeConfig};
+use raftkv_core::replica::{MemoryDefaults, ReplicaSettings};
 use raftkv_core::store::StoreConfig;
 
 const BUDGET_BYTES: u64 = 1 << 20;
@@ -20,7 +20,7 @@ fn defaults(memtables: bool, cache: bool) -> MemoryDefaults {
 }
 
 fn node(defaults: MemoryDefaults) -> Cluster {
-    let config = NodeConfig {
+    let config = ReplicaSettings {
         store: StoreConfig {
             memtables_bytes: BUDGET_BYTES,
             cache_bytes: BUDGET_BYTES,

@@ -92,7 +92,7 @@ fn a_single_node_admits_no_member_before_its_settings_name_one() {
     let mut cluster = Cluster::new(vec![config(1, &[]), joiner(2, 1)], 12);
     let settings = ReplicaSettings {
         lacks_peers: true,
-        ..cluster.settings(0).clone().into()
+        ..cluster.settings(0).clone()
     };
     cluster.start_with(0, |start| start.settings = settings);
     cluster.start(1);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_core::internal::Restart;
-use raftkv_core::replica::{NodeConfig, RetentionConfig};
+use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
 use raftkv_core::store::StoreConfig;
 use raftkv_protocol::Consistency;
 
@@ -29,7 +29,7 @@ fn put_large(cluster: &mut Cluster) {
 
 /// Three nodes, of which the lagging one has the default limits, and so keeps its few writes in memory.
 fn three_nodes() -> Cluster {
-    let roomy = NodeConfig {
+    let roomy = ReplicaSettings {
         store: StoreConfig::default(),
         retention: RetentionConfig::default(),
         ..tiny(3)

@@ -13,7 +13,7 @@ use super::steps::{
     write_many,
 };
 use raftkv_core::internal::Input;
-use raftkv_core::replica::{NodeConfig, RetentionConfig};
+use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
 use raftkv_core::store::history::HistoryLimits;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -98,7 +98,7 @@ fn the_time_of_day_is_recorded_once_for_each_change_of_leader() {
     assert_eq!(recorded, 1, "nothing expires, so there is no other tick");
 }
 
-/// Without a known wall-clock time, as in clusters of older versions, log time is used.
+/// Without a known wall-clock time, log time is used.
 #[test]
 fn without_a_record_log_time_counts() {
     let mut cluster = Cluster::ready(5);
@@ -112,7 +112,7 @@ fn without_a_record_log_time_counts() {
 
 #[test]
 fn a_deleted_value_can_not_be_read_for_longer_than_history_is_kept() {
-    let configs = usual().into_iter().map(|config| NodeConfig {
+    let configs = usual().into_iter().map(|config| ReplicaSettings {
         retention: RetentionConfig {
             history: HistoryLimits {
                 max_age_us: 5_000_000,

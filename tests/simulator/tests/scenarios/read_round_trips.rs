@@ -6,7 +6,7 @@ use raftkv_protocol::Consistency;
 use raftkv_raft::Time;
 
 use super::steps::{Cluster, add_held, config, found, get, is_ready, joiner, name, put};
-use raftkv_core::replica::{NodeConfig, Token};
+use raftkv_core::replica::{ReplicaSettings, Token};
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 
@@ -15,7 +15,7 @@ fn cluster_of(voters: usize, has_learner: bool) -> Cluster {
     let listed: Vec<usize> = (1..=voters).collect();
     let settings = listed.iter().map(|number| config(*number, &listed));
     let settings = settings.chain(has_learner.then(|| joiner(voters + 1, 1)));
-    let roomy = |settings| NodeConfig {
+    let roomy = |settings| ReplicaSettings {
         max_pending_requests: 1000,
         ..settings
     };

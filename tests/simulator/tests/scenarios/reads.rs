@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::{Answer, Consistency, ErrorCode, ReadBasis};
 
 use super::steps::{Cluster, Moves, code, config, delete, found, get, put};
-use raftkv_core::replica::{NodeConfig, RetentionConfig};
+use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
 
 #[test]
 fn stale_read_is_answered_at_once_from_the_local_store() {
@@ -41,12 +41,12 @@ fn linearizable_read_on_a_lagging_follower_waits_until_it_has_applied_the_index(
 }
 
 /// Flushes early, so that after a restart the records are only in the LSM store.
-fn flushes_soon(settings: NodeConfig) -> NodeConfig {
+fn flushes_soon(settings: ReplicaSettings) -> ReplicaSettings {
     let retention = RetentionConfig {
         freeze_age: Duration::from_millis(100),
         ..RetentionConfig::default()
     };
-    NodeConfig {
+    ReplicaSettings {
         retention,
         ..settings
     }

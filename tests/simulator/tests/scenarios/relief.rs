@@ -10,7 +10,7 @@ use super::steps::{
     put_if, removed_by_force, tiny, write_many,
 };
 use raftkv_core::internal::Input;
-use raftkv_core::replica::{LogEvent, NodeConfig};
+use raftkv_core::replica::{LogEvent, ReplicaSettings};
 
 const HARDLY_ANY: u64 = 1 << 20;
 const PLENTY: u64 = 1 << 40;
@@ -149,7 +149,7 @@ fn process_that_sleeps_for_seconds_as_a_follower_disturbs_nobody() {
     assert_eq!((elections(&cluster), campaigns.count()), (before, 0));
 }
 
-fn started(settings: impl Fn(usize) -> NodeConfig) -> Cluster {
+fn started(settings: impl Fn(usize) -> ReplicaSettings) -> Cluster {
     Cluster::ready_with((1..=3).map(settings).collect(), 6)
 }
 
@@ -235,7 +235,7 @@ fn lagging(cluster: &mut Cluster) -> usize {
 /// Two clusters, each with its leader and a stopped follower. The leader's reads for that follower will hang: those of
 /// the log in one cluster, and those of a snapshot in the other.
 fn with_hanging_reads() -> [(Cluster, usize, usize); 2] {
-    let short_tail: fn(usize) -> NodeConfig = |number| {
+    let short_tail: fn(usize) -> ReplicaSettings = |number| {
         let mut settings = config(number, &[1, 2, 3]);
         settings.raft.tail_bytes = 100;
         settings
@@ -339,21 +339,16 @@ fn snapshot_that_is_slow_at_every_leader_still_arrives() {
 }
 
 #[test]
-fn stuck_leader_passes_over_a_stuck_voter_and_an_older_build() {
-    for is_old in [false, true] {
-        for distance in [1, 2] {
-            let mut cluster = started(tiny);
-            let stuck = cluster.leader().unwrap();
-            let unfit = (stuck + distance) % 3;
-            match is_old {
-                true => cluster.set_old_builds(&[unfit]),
-                false => cluster.slow_down(unfit, is_flush, FOR_GOOD),
-            }
-            cluster.slow_down(stuck, is_flush, FOR_GOOD);
-            load(&mut cluster, stuck, 4);
-            assert_relieved(&mut cluster, stuck);
-            assert_ne!(cluster.leader(), Some(unfit));
-        }
+fn stuck_leader_passes_over_a_stuck_voter() {
+    for distance in [1, 2] {
+        let mut cluster = started(tiny);
+        let stuck = cluster.leader().unwrap();
+        let unfit = (stuck + distance) % 3;
+        cluster.slow_down(unfit, is_flush, FOR_GOOD);
+        cluster.slow_down(stuck, is_flush, FOR_GOOD);
+        load(&mut cluster, stuck, 4);
+        assert_relieved(&mut cluster, stuck);
+        assert_ne!(cluster.leader(), Some(unfit));
     }
 }
 

@@ -11,7 +11,7 @@ use super::steps::{
     Cluster, Moves, add_held, address, change, code, config, is_ready, joiner, name, request, three_and,
     tiny, transfer, voters, why_not_ready, write, write_many,
 };
-use raftkv_core::replica::NodeConfig;
+use raftkv_core::replica::ReplicaSettings;
 
 const ID: MemberId = MemberId(0xfeed_0000_0000_0004);
 
@@ -115,7 +115,7 @@ fn a_reservation_is_in_no_quorum_and_admits_only_its_address_once() {
 fn a_reserved_node_joins_through_any_of_several_addresses() {
     let join = Some(format!("{},{}", address(9), address(2)).as_str().into());
     let mut cluster = three_and(
-        vec![NodeConfig {
+        vec![ReplicaSettings {
             join,
             ..config(4, &[])
         }],
@@ -212,32 +212,9 @@ fn updated_and_advertised_urls_are_listed_until_the_member_moves_elsewhere() {
 }
 
 #[test]
-fn version_1_refuses_changes_by_id_and_stores_no_urls() {
-    let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), 905);
-    cluster.set_old_builds(&[2]);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("all are ready", Cluster::all_ready);
-    assert_eq!(cluster.node(0).info().cluster_version, Some(ClusterVersion::V1));
-    cluster.advertise(0, Urls::new(urls(1), urls(1)));
-    let refused = cluster
-        .call(0, request(reserve(ID, 4, Promotion::Asked)))
-        .outcome
-        .unwrap_err();
-    assert_eq!(refused.code, ErrorCode::BadRequest);
-    assert!(refused.message.contains("kvctl cluster-version raise"));
-    cluster.run_for(Duration::from_secs(5));
-    assert!(
-        list(&cluster, 0)
-            .members
-            .iter()
-            .all(|listed| listed.urls == Urls::default())
-    );
-}
-
-#[test]
 fn reservations_and_ids_survive_snapshots_and_restarts() {
     let mut configs: Vec<_> = (1..=3).map(tiny).collect();
-    configs.push(NodeConfig {
+    configs.push(ReplicaSettings {
         retention: tiny(1).retention,
         ..joiner(4, 1)
     });

@@ -9,7 +9,7 @@ use super::steps::{
     Cluster, Moves, add, code, config, found, get, is_ready, joiner, name, put, remove, voters,
     why_not_ready, write,
 };
-use raftkv_core::replica::{LogEvent, NodeConfig, WarningKind};
+use raftkv_core::replica::{LogEvent, ReplicaSettings, WarningKind};
 
 const BACKUP: Option<u64> = Some(7);
 const A_WHILE: Duration = Duration::from_secs(10);
@@ -30,7 +30,7 @@ fn restored(backups: [Option<u64>; 3], seed: u64) -> Cluster {
 }
 
 /// Restarts a machine with other flags.
-fn restart_with(cluster: &mut Cluster, machine: usize, mut flags: NodeConfig) {
+fn restart_with(cluster: &mut Cluster, machine: usize, mut flags: ReplicaSettings) {
     cluster.kill(machine);
     flags.introduction.identity = cluster.settings(machine).introduction.identity;
     cluster.reconfigure(machine, flags);

@@ -9,7 +9,7 @@ use super::steps::{
     name, put, quarantined, replace, tiny, transfer, write_many,
 };
 use raftkv_core::cold_files::FilesChecked;
-use raftkv_core::replica::{LogEvent, NodeConfig, ScrubConfig};
+use raftkv_core::replica::{LogEvent, ReplicaSettings, ScrubConfig};
 
 /// Passes in quick succession, with chunks of three keys.
 const HASTY: ScrubConfig = ScrubConfig {
@@ -20,11 +20,11 @@ const HASTY: ScrubConfig = ScrubConfig {
     piece_bytes: 1 << 20,
 };
 
-fn scrubbing(config: NodeConfig, scrub: ScrubConfig) -> NodeConfig {
-    NodeConfig { scrub, ..config }
+fn scrubbing(config: ReplicaSettings, scrub: ScrubConfig) -> ReplicaSettings {
+    ReplicaSettings { scrub, ..config }
 }
 
-fn ready(configs: Vec<NodeConfig>, seed: u64) -> Cluster {
+fn ready(configs: Vec<ReplicaSettings>, seed: u64) -> Cluster {
     let count = configs.len();
     let mut cluster = Cluster::new(configs, seed);
     (0..count).for_each(|machine| cluster.start(machine));
@@ -293,7 +293,7 @@ fn d10_a_snapshot_does_not_end_a_quarantine_and_a_wiped_directory_does() {
     }
     cluster.wipe(rotten);
     let mut config = cluster.settings(rotten).clone();
-    config.join = Some(address(good[0] + 1));
+    config.join = vec![address(good[0] + 1)];
     cluster.reconfigure(rotten, config);
     cluster.start_with(rotten, |start| start.settings.may_repair = false);
     cluster.run_until("it sends a join request", |cluster| {
@@ -415,7 +415,7 @@ fn d10_a_leader_with_a_changed_record_hands_over_and_stops_serving() {
 
 #[test]
 fn two_nodes_with_different_records_say_so_and_go_on() {
-    let two = |number| NodeConfig {
+    let two = |number| ReplicaSettings {
         introduction: config(number, &[1, 2]).introduction,
         ..scrubbing(tiny(number), HASTY)
     };
@@ -436,7 +436,7 @@ fn two_nodes_with_different_records_say_so_and_go_on() {
 fn no_false_alarm_across_flushes_restarts_snapshots_and_changes_of_leaders_and_members() {
     for seed in 0..6 {
         let configs = (1..=3).map(|number| scrubbing(tiny(number), HASTY));
-        let newcomer = NodeConfig {
+        let newcomer = ReplicaSettings {
             introduction: joiner(4, 1).introduction,
             join: joiner(4, 1).join,
             ..scrubbing(tiny(4), HASTY)

@@ -10,7 +10,7 @@ use super::steps::{Cluster, WHILE, add, code, joiner, name, three_and};
 fn start(cluster: &mut Cluster, machine: usize, value: &str) {
     let settings = ReplicaSettings {
         shared: vec![("history-seconds".to_owned(), value.to_owned())],
-        ..cluster.settings(machine).clone().into()
+        ..cluster.settings(machine).clone()
     };
     cluster.start_with(machine, |start| start.settings = settings);
 }

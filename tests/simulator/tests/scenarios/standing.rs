@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::{Message, NodeMessage, Occasion, Pieces, WantedRows};
+use raftkv_protocol::internal::{NodeMessage, Occasion, Pieces, WantedRows};
 use raftkv_protocol::{
     Consistency, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, NodeId, PeerMessage,
     RejoinMessage, Revision,
@@ -48,7 +48,10 @@ fn r123_a_node_without_a_log_sends_pieces_only_of_a_trusted_state_and_only_to_me
         wait_beside(&mut cluster, 0, remains);
         let (now, mut outputs) = (cluster.now, Vec::new());
         let node = cluster.node_mut(0);
-        node.handle(now, Input::Message(NodeMessage::AskPieces(Box::new(request))));
+        node.handle(
+            now,
+            Input::Peer(PeerMessage::Node(NodeMessage::AskPieces(Box::new(request)))),
+        );
         node.poll(now, &mut outputs);
         outputs.iter().any(|output| matches!(output, Output::Mend(_)))
     });
@@ -155,7 +158,7 @@ fn r108_a_node_rejoins_although_it_joins_through_a_former_machine() {
     cluster.wipe(0);
     list(&mut cluster, 0, &[]);
     let mut flags = cluster.settings(0).clone();
-    flags.join = Some(address(3));
+    flags.join = vec![address(3)];
     cluster.reconfigure(0, flags);
     cluster.start(0);
     wait_for(&mut cluster, [0]);
@@ -225,7 +228,7 @@ const FIRST_NOTICES: [FirstNotice; 2] = [FirstNotice::Announcement, FirstNotice:
 fn assert_stops_at_its_return(cluster: &mut Cluster, other: usize, notice: FirstNotice) {
     if notice == FirstNotice::Consensus {
         cluster.loses = Some(|message| {
-            let Message::Node(NodeMessage::Statement(statement)) = message else {
+            let PeerMessage::Node(NodeMessage::Statement(statement)) = message else {
                 return false;
             };
             matches!(&statement.occasion, Occasion::Announces(presence) if presence.name != name(1))
@@ -334,21 +337,6 @@ fn r109_a_node_that_an_older_copy_elects_uses_no_term_of_the_lost_writes() {
         write(&mut cluster, 2, "new0");
         assert_stops_at_its_return(&mut cluster, 2, notice);
     }
-}
-
-#[test]
-fn r109_no_term_jumps_while_a_member_can_run_an_older_release() {
-    let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), 4);
-    cluster.set_old_builds(&[0]);
-    (0..3).for_each(|machine| cluster.start(machine));
-    wait_for(&mut cluster, 0..3);
-    write(&mut cluster, 0, "common");
-    let term = |cluster: &Cluster| cluster.node(1).raft().unwrap().term();
-    let before = term(&cluster);
-    (0..3).for_each(|machine| cluster.kill(machine));
-    start_with_clocks(&mut cluster, &[1, 2]);
-    wait_for(&mut cluster, 1..3);
-    assert_eq!(term(&cluster), before.next());
 }
 
 #[test]
@@ -481,10 +469,10 @@ fn r102_a_later_message_does_not_hide_damaged_files() {
                 let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
                 Input::Peer(PeerMessage::Membership(request))
             }
-            "rejoin" => Input::Message(NodeMessage::Rejoin(RejoinMessage::Request {
+            "rejoin" => Input::Peer(PeerMessage::Node(NodeMessage::Rejoin(RejoinMessage::Request {
                 introduction: Box::new(introduction),
                 answered: None,
-            })),
+            }))),
             _ => Input::Peer(PeerMessage::Introduce(introduction)),
         };
         cluster.tell(0, message);

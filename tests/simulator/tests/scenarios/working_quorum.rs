@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_core::internal::Input;
-use raftkv_protocol::internal::{Message, Placement};
+use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RosterChange, RosterError};
 
 use super::steps::{
@@ -268,11 +268,8 @@ fn one_and_a_joiner() -> Cluster {
     cluster
 }
 
-fn is_room_report(message: &Message) -> bool {
-    matches!(
-        message,
-        Message::Peer(PeerMessage::Membership(MembershipMessage::Room(_)))
-    )
+fn is_room_report(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Membership(MembershipMessage::Room(_)))
 }
 
 #[test]
@@ -281,7 +278,7 @@ fn r64_a_restarted_leader_does_not_promote_a_learner_with_a_full_disk() {
     nearly_fill_disk(&mut cluster, 1);
     add_and_wait(&mut cluster, 0, 1);
     // The report that answers a start can be lost.
-    for loses in [None, Some(is_room_report as fn(&Message) -> bool)] {
+    for loses in [None, Some(is_room_report as fn(&PeerMessage) -> bool)] {
         cluster.loses = loses;
         cluster.run_for(Duration::from_millis(100));
         cluster.start(0);
@@ -358,17 +355,6 @@ fn r64_a_change_waits_for_the_reports_that_its_quorum_needs() {
     assert!(cluster.answer(removal).is_none());
     cluster.loses = None;
     assert_eq!(code(&cluster.wait(removal)), None);
-}
-
-#[test]
-fn r64_the_first_release_is_promoted_although_it_sends_no_reports() {
-    let mut cluster = Cluster::new(vec![config(1, &[1, 2]), config(2, &[1, 2]), joiner(3, 1)], 8);
-    cluster.set_old_builds(&[1, 2]);
-    cluster.loses = Some(is_room_report);
-    (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("the first is ready", |cluster| is_ready(cluster, 0));
-    add_and_wait(&mut cluster, 0, 2);
-    assert_eq!(voters(&cluster).len(), 3);
 }
 
 #[test]

@@ -17,11 +17,18 @@ fn reproduce(line: &str, fields: &str) -> Result<String, String> {
 }
 
 #[test]
-fn each_planted_bug_has_a_reproducer() {
-    let listed = BTreeSet::from_iter(rows().iter().map(|row| row.bug));
-    let mut missing = mutants::known();
-    missing.retain(|(name, _)| !listed.contains(name));
-    assert_eq!(missing, [], "add them to tests/planted/bugs.txt");
+fn each_planted_bug_has_a_description_and_a_reproducer() {
+    let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server");
+    let planted = BTreeSet::from_iter(raftkv_raft::simulation::names_in_sources(&server, "mutant").unwrap());
+    let described = BTreeSet::from_iter(mutants::known().map(str::to_owned));
+    let reproduced = BTreeSet::from_iter(rows().iter().map(|row| row.bug.to_owned()));
+    for listed in [described, reproduced] {
+        let wrong = Vec::from_iter(planted.symmetric_difference(&listed));
+        assert!(
+            wrong.is_empty(),
+            "the code and tests/planted/bugs.txt differ in {wrong:?}"
+        );
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::panic::catch_unwind;
 use std::path::Path;
 
-use raftkv_raft::simulation::{MUTANTS, names_in_sources, set_mutant, take_marks};
+use raftkv_raft::simulation::{names_in_sources, set_mutant, take_marks};
 
 use super::{exhaustive, random, scenarios};
 
@@ -31,7 +31,9 @@ const NOT_REACHED: &[&str] = &[
 #[ignore = "a blind search over thousands of seeds"]
 fn the_random_search_finds_every_planted_bug() {
     let mut survivors = Vec::new();
-    for (name, _) in MUTANTS.iter().filter(|(name, _)| *name != HARMLESS) {
+    let names = names_in_sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), "mutant").unwrap();
+    for name in names.into_iter().filter(|name| name != HARMLESS) {
+        let name: &str = name.leak();
         set_mutant(Some(name));
         match (0..RUNS).find(|seed| catch_unwind(|| random::run(*seed, false)).is_err()) {
             Some(seed) => println!("{name} is found by seed {seed}"),

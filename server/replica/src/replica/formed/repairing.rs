@@ -81,7 +81,7 @@ impl Formed {
         if !self.core.is_damaged {
             return Some(event);
         }
-        planted!("damaged_node_stops_voting" if matches!(event, Input::Peer(_) | Input::Message(_)) => return None);
+        planted!("damaged_node_stops_voting" if matches!(event, Input::Peer(_)) => return None);
         match event {
             Input::Forwarded { token, outcome } if self.repair.awaits(token) => {
                 self.repair.answered(&mut self.core, now, outcome, out);

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use raftkv_protocol::archive::ArchiveRequest;
-use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
-    Answer, BackupRequest, ClusterVersion, ErrorCode, Failure, Header, Request, RosterRequest, ScrubCommand,
+    Answer, AuthAnswer, AuthRequest, BackupRequest, ErrorCode, Failure, Header, Request, RosterRequest,
+    ScrubCommand,
 };
 use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;
@@ -57,18 +57,13 @@ impl Formed {
                 self.peers.take_request(now, ticket, Requested::ByName(command));
             }
             Request::Roster(roster) => match *roster {
-                RosterRequest::Place(placement) => match self.core.refusal_of_placements() {
-                    None => self.peers.take_request(now, ticket, Requested::Place(placement)),
-                    Some(message) => out.answer(ticket, self.core.refusal(ErrorCode::BadRequest, &message)),
-                },
-                // At version 1 the leader may be a build that cannot decode the request.
-                RosterRequest::Change(change) if self.core.members.version() > ClusterVersion::V1 => {
-                    self.peers.take_request(now, ticket, Requested::ById(change));
+                RosterRequest::Place(placement) => {
+                    self.peers.take_request(now, ticket, Requested::Place(placement))
                 }
-                _ => {
-                    let message = self.core.needs_version(ClusterVersion::V2);
-                    out.answer(ticket, self.core.refusal(ErrorCode::BadRequest, &message));
+                RosterRequest::Change(change) => {
+                    self.peers.take_request(now, ticket, Requested::ById(change))
                 }
+                RosterRequest::List => unreachable!("a replica lists the members in any mode"),
             },
             Request::RaiseClusterVersion => self.peers.take_raise(&self.core, ticket),
             Request::Scrub(ScrubCommand::Start) => {
@@ -109,15 +104,12 @@ impl Formed {
                     read.into_iter().for_each(|read| self.reads.push(read));
                 }
             },
-            Request::Backup(BackupRequest::Archive(
-                ref asked @ (ArchiveRequest::Changes(request) | ArchiveRequest::OwnedChanges(request)),
-            )) => {
-                let with_callers = matches!(asked, ArchiveRequest::OwnedChanges(_));
-                let changes = archiving::AskedChanges {
-                    request,
-                    with_callers,
-                };
+            Request::Backup(BackupRequest::Archive(ArchiveRequest::Changes(changes))) => {
                 self.take_page_request(now, ticket, AskedPage::Archive(changes, options.client), out)
+            }
+            Request::Backup(BackupRequest::Archive(ArchiveRequest::Retired(_))) => {
+                let message = "this archiver is too old for the cluster: upgrade kvctl";
+                out.answer(ticket, self.core.refusal(ErrorCode::BadRequest, message));
             }
             Request::Backup(BackupRequest::Archive(ArchiveRequest::LeasesAfter(id))) => {
                 self.reads
@@ -136,13 +128,13 @@ impl Formed {
                 read.into_iter().for_each(|read| self.reads.push(read));
             }
             Request::Auth(auth) => {
-                let response = match ExtensionRequest::of(&auth) {
+                let response = match *auth {
                     // The sender has waited for the acknowledged writes.
-                    Some(ExtensionRequest::Holdings(question)) => {
-                        let answer = ExtensionAnswer::Holdings(self.core.store.holdings(&question)).into();
+                    AuthRequest::Holdings(question) => {
+                        let answer = AuthAnswer::Holdings(self.core.store.holdings(&question));
                         self.core.respond(Ok(Answer::Auth(Box::new(answer))))
                     }
-                    Some(ExtensionRequest::Top(_)) | None => {
+                    _ => {
                         let message =
                             "requests about users are served by the node that the client is connected to";
                         self.core.refusal(ErrorCode::BadRequest, message)
@@ -164,8 +156,7 @@ impl Formed {
                     Wanted::LeaseKeys { id, from, limit },
                 ));
             }
-            Request::Write(mut command) => {
-                command.fit_to(self.core.members.version());
+            Request::Write(command) => {
                 self.writes.push(WaitingWrite {
                     ticket,
                     command,

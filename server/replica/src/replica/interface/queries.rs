@@ -39,7 +39,10 @@ impl Replica {
             },
             None => Outage::Unformed,
         };
-        let ends_by_itself = matches!(outage, Outage::Unformed | Outage::Restoring | Outage::Suspended);
+        let ends_by_itself = matches!(
+            outage,
+            Outage::Unformed | Outage::Restoring | Outage::Suspended | Outage::OldVersion
+        );
         match self.opening_until.is_some() && ends_by_itself && !self.is_rejoining() {
             true => Gate::Opening,
             false => Gate::Closed(outage),
@@ -365,7 +368,7 @@ impl Replica {
         Some(self.store()?.idempotency_keys(self.log_time_us(now)?))
     }
 
-    /// The receiver of an [`Output::Forward`](crate::replica::Effect::Forward) to this address; `None`: no member is
+    /// The receiver of an [`Output::Forward`](crate::replica::Output::Forward) to this address; `None`: no member is
     /// there.
     #[must_use]
     pub fn receiver_at(&self, address: &Address) -> Option<NodeId> {

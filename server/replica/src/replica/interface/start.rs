@@ -111,8 +111,8 @@ impl Replica {
         Ok(replica)
     }
 
-    /// Continues from what the start has found. [`Node`](crate::replica::Node) passes that on piece by piece.
-    pub(in crate::replica) fn note_found(&mut self, now: Time, found: Found) {
+    /// Continues from what the start has found.
+    fn note_found(&mut self, now: Time, found: Found) {
         match &mut self.phase {
             Phase::Newcomer(newcomer) => {
                 if let Some(loss) = found.loss {
@@ -155,16 +155,6 @@ impl Replica {
             }
         }
     }
-
-    /// Changes the settings, for the setters of [`Node`](crate::replica::Node).
-    pub(in crate::replica) fn change_settings(&mut self, change: impl FnOnce(&mut ReplicaSettings)) {
-        change(&mut self.settings);
-        match &mut self.phase {
-            Phase::Newcomer(newcomer) => newcomer.rejoining.may_repair = self.settings.may_repair,
-            Phase::Creating { .. } => {}
-            Phase::Formed(formed) => formed.core.set_config(self.settings.clone()),
-        }
-    }
 }
 
 /// Logs the flags that the stored members override, and a quarantine: the log of this process does not contain the
@@ -172,7 +162,12 @@ impl Replica {
 fn log_restart(core: &Core, out: &mut Outbox) {
     let (ours, stored) = (&core.config.introduction, core.members.current());
     let may_grow = may_grow(core.members.bootstrap_payload().as_ref());
-    let ignored_join = core.config.join.clone().filter(|_| core.is_bootstrapped_alone());
+    let ignored_join = core
+        .config
+        .join
+        .first()
+        .cloned()
+        .filter(|_| core.is_bootstrapped_alone());
     let log_events = [
         ignored_flags(ours, stored).filter(|_| !may_grow),
         // A log that has not reached the admission needs no command.

@@ -1,5 +1,6 @@
 //! The events of a node without a log, and the creation of its log.
 
+use raftkv_protocol::PeerMessage;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
@@ -17,7 +18,7 @@ impl Replica {
             return;
         };
         match (event, newcomer.rejoining.remains()) {
-            (Input::Message(NodeMessage::AskPieces(request)), Some(remains)) => {
+            (Input::Peer(PeerMessage::Node(NodeMessage::AskPieces(request))), Some(remains)) => {
                 self.donor.asked(remains, *request, &mut self.out);
             }
             (Input::Mended(result), Some(remains)) => {

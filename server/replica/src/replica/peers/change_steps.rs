@@ -250,10 +250,11 @@ impl Peers {
 
     /// Refuses a new node whose build cannot apply the log.
     pub(super) fn check_version(&self, core: &Core, theirs: &Introduction) -> Result<(), Unfit> {
-        let (version, highest) = (
+        let (version, reported) = (
             core.members.version(),
             self.statements.highest_version(theirs.identity),
         );
+        let highest = reported.unwrap_or(core.config.lowest_serving_version);
         if highest >= version || mutant("older_build_admitted") {
             return Ok(());
         }

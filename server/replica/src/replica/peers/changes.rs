@@ -114,6 +114,12 @@ pub(in crate::replica) fn deadline(hop: Hop, deadline: Time) -> Time {
     }
 }
 
+/// Returns whether the latest configuration is committed and not joint, and the leader has committed an entry of its term.
+pub(super) fn is_settled(core: &Core) -> bool {
+    let is_committed = core.members.is_unchanged_after(core.raft.commit());
+    is_committed && core.raft.configuration().outgoing.is_none() && core.raft.has_committed_in_term()
+}
+
 /// Time for which a change waits for a live majority. A leader that has just taken over has not heard all voters yet.
 pub(super) fn majority_wait(core: &Core) -> Duration {
     Duration::from_millis(500).max(core.config.raft.election_timeout / 2)
@@ -287,11 +293,9 @@ impl Peers {
         forwarded
     }
 
-    /// Returns whether a change can be proposed: the latest configuration is committed and not joint, and the
-    /// leader has committed an entry of its term.
+    /// Returns whether a change can be proposed. The raise of an old cluster version comes first (R173).
     pub(super) fn may_change(&self, core: &Core) -> bool {
-        let is_committed = core.members.is_unchanged_after(core.raft.commit());
-        is_committed && core.raft.configuration().outgoing.is_none() && core.raft.has_committed_in_term()
+        is_settled(core) && !core.needs_raise()
     }
 
     fn look_at(&mut self, core: &mut Core, now: Time, change: &mut PendingChange) -> Look {

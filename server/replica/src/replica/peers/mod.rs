@@ -10,7 +10,7 @@
 //! change_steps.rs      the configuration that each request leads to
 //! placement.rs         requests for preferred leaders and for a switch of the voters
 //! follow_ups.rs        automatic membership changes
-//! raising.rs           requests to raise the cluster version
+//! raising.rs           raises of the cluster version
 //! hold_release.rs      the end of the hold after an import, when enough members have the data
 //! urls.rs              announcements of URLs
 //! settings.rs          the settings that should be equal on all members
@@ -148,6 +148,6 @@ impl Peers {
     pub(super) fn next_deadline(&self, core: &Core) -> Time {
         self.next_statement(core)
             .min(self.next_change(core))
-            .min(self.raising.next_deadline())
+            .min(self.raising.next_deadline(core))
     }
 }

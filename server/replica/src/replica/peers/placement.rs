@@ -61,9 +61,6 @@ impl Peers {
         if core.raft.role() != RoleName::Leader || !self.may_change(core) {
             return Look::Waits;
         }
-        if let Some(refusal) = core.refusal_of_placements() {
-            return Look::Refused(refusal);
-        }
         let (mut members, mut roster) = (core.members.current().clone(), core.members.roster().clone());
         let (Placement::Prefer(names) | Placement::Voters(names)) = placement;
         if let Some(unknown) = names.iter().find_map(|name| named(&members, name).err()) {

@@ -59,6 +59,7 @@ impl Peers {
             self.check_quorum(core, now, &membership.configuration())?;
         }
         let mut roster = roster.following(core.members.current(), membership);
+        // Version 1 has no roster. A leader can have to leave a joint configuration there, before it raises the version.
         if version > ClusterVersion::V1 {
             roster.note_left_addresses(core.members.current(), membership);
         }

@@ -1,7 +1,10 @@
-//! Requests to raise the cluster version.
+//! Raises of the cluster version.
+//!
+//! A leader that finds a version below [`ClusterVersion::LOWEST_SERVING`] raises it to that one by itself (R173). It asks
+//! nobody, because every peer can apply that version. Any further raise needs the request of an operator:
 //!
 //! ```text
-//! follower ──Query──► leader ──Reply──► follower     forwards the request; an older build could not decode it
+//! follower ──Query──► leader ──Reply──► follower     forwards the request, if the leader has the same version
 //! leader   ──Query──► all members ──Reply──► leader  proposes the same members with the new version
 //! ```
 //! Only replies to the request's own query count, so an absent member blocks the raise, whatever it ran before.
@@ -58,8 +61,8 @@ impl Raising {
         self.pending.len()
     }
 
-    pub(super) fn next_deadline(&self) -> Time {
-        match self.pending.is_empty() {
+    pub(super) fn next_deadline(&self, core: &Core) -> Time {
+        match self.pending.is_empty() && !must_raise(core) {
             true => Time::NEVER,
             false => self.next_look,
         }
@@ -80,14 +83,11 @@ impl Raise {
             .collect()
     }
 
-    fn explanation(&self, core: &Core, now: Time, blockers: &[&Member]) -> String {
+    fn explanation(&self, blockers: &[&Member]) -> String {
         let reason = |member: &&Member| {
             let name = &member.name;
-            // A follower waits only for its leader, which is alive.
-            let is_alive = core.raft.role() != RoleName::Leader || core.is_alive(now, member.identity);
             match self.replies.get(&member.identity) {
                 Some(highest) => format!("{name} can apply only version {highest} (upgrade it)"),
-                None if is_alive => format!("{name} reports no version above 1 (upgrade it)"),
                 None => format!(
                     "{name} does not answer (start it, or wait until it has rejoined; if it is gone for good, run \
                      `kvctl member remove {}`)",
@@ -145,7 +145,7 @@ impl Peers {
                 }
             }
             // The table of statements has the versions of newcomers.
-            _ => {}
+            VersionMessage::NewNode { .. } => {}
         }
     }
 
@@ -157,10 +157,13 @@ impl Peers {
         out: &mut Outbox,
     ) -> Vec<(Address, ForLeader)> {
         let mut forwarded = Vec::new();
-        if now < self.raising.next_deadline() {
+        if now < self.raising.next_deadline(core) {
             return forwarded;
         }
         self.raising.next_look = now.after(LOOK_INTERVAL);
+        if must_raise(core) && self.propose_version(core, now, core.config.lowest_serving_version) {
+            mark("an old cluster version is raised without a request");
+        }
         for mut raise in std::mem::take(&mut self.raising.pending) {
             match self.advance_raise(core, now, &mut raise, out) {
                 Next::Wait => self.raising.pending.push(raise),
@@ -207,29 +210,29 @@ impl Peers {
         match (blockers.is_empty(), is_late) {
             (false, true) => {
                 mark("raise refused: a member cannot follow");
-                return refusal(
-                    ErrorCode::MembershipRefused,
-                    &raise.explanation(core, now, &blockers),
-                );
+                return refusal(ErrorCode::MembershipRefused, &raise.explanation(&blockers));
             }
             (false, false) => query(core, &blockers, raise.number, out),
             (true, _) if !leads => return Next::Forward(address.clone()),
             (true, true) => return refusal(ErrorCode::MembershipRefused, changes::IN_PROGRESS),
-            (true, false) => {
-                let (members, roster) = (core.members.current().clone(), core.members.roster().clone());
-                raise.is_proposed = self.may_change(core)
-                    && self
-                        .propose_with_roster(
-                            core,
-                            now,
-                            (&members, &roster, TARGET),
-                            ChangeChecks::SameMembers,
-                        )
-                        .is_ok();
-            }
+            (true, false) => raise.is_proposed = self.propose_version(core, now, TARGET),
         }
         Next::Wait
     }
+
+    /// Proposes the present members with a higher version. Returns whether the entry is in the log.
+    fn propose_version(&mut self, core: &mut Core, now: Time, version: ClusterVersion) -> bool {
+        let (members, roster) = (core.members.current().clone(), core.members.roster().clone());
+        changes::is_settled(core)
+            && self
+                .propose_with_roster(core, now, (&members, &roster, version), ChangeChecks::SameMembers)
+                .is_ok()
+    }
+}
+
+/// Returns whether this node leads at a version that is only replayed.
+fn must_raise(core: &Core) -> bool {
+    core.raft.role() == RoleName::Leader && core.needs_raise() && !mutant("old_version_never_raised")
 }
 
 fn query(core: &Core, members: &[&Member], number: u64, out: &mut Outbox) {

@@ -7,8 +7,8 @@
 //! Promotion and removal take the same steps, with the same checks, as the requests by name.
 
 use raftkv_protocol::{
-    Address, ClusterVersion, MAX_RESERVATIONS, Member, MemberId, Promotion, Reservation, RosterChange,
-    RosterError, address_in_url, are_peer_urls, urls_contain,
+    Address, MAX_RESERVATIONS, Member, MemberId, Promotion, Reservation, RosterChange, RosterError,
+    address_in_url, are_peer_urls, urls_contain,
 };
 use raftkv_raft::{ChangeChecks, ChangeError, RoleName, Time};
 
@@ -42,10 +42,6 @@ impl Peers {
         }
         if core.raft.role() != RoleName::Leader || !self.may_change(core) {
             return Look::Waits;
-        }
-        // The entry that raised the version may have been cut since the request arrived.
-        if core.members.version() == ClusterVersion::V1 {
-            return Look::Refused(core.needs_version(ClusterVersion::V2));
         }
         let current = core.members.current().clone();
         let (members, roster, checks) = match self.roster_step(core, change) {

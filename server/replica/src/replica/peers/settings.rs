@@ -2,7 +2,7 @@
 //!
 //! Suppose that A and B keep history for a day, and C for an hour. Nothing shows the slip until C leads, and then the history
 //! of all nodes is gone. So each member reports its values to the others, and one that does not have the most common value
-//! warns. A member that reports nothing, such as one of an older release, does not count.
+//! warns. A member that reports nothing does not count.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

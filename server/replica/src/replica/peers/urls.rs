@@ -1,9 +1,7 @@
 //! Stores the URLs with which the members were started. A member reports them to the leader until its own log
 //! shows them, so a lost or late report is corrected.
 
-use raftkv_protocol::{
-    ClusterVersion, MembershipMessage, NodeId, PeerMessage, UrlReport, Urls, urls_contain,
-};
+use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, UrlReport, Urls, urls_contain};
 use raftkv_raft::{self as raft, ChangeChecks, RoleName, Time};
 
 use super::Peers;
@@ -67,6 +65,5 @@ fn urls_to_store(core: &Core, identity: NodeId, reported: &Urls) -> Option<Urls>
         false => &stored.peer,
     };
     let urls = Urls::new(peer.clone(), reported.client.clone());
-    (urls != stored && urls.are_within_limits() && core.members.version() > ClusterVersion::V1)
-        .then_some(urls)
+    (urls != stored && urls.are_within_limits()).then_some(urls)
 }

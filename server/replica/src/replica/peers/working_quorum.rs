@@ -78,14 +78,13 @@ impl Peers {
         self.runs(core, now, node) && self.relief.rooms.has_room(core, now, node)
     }
 
-    /// Returns whether this node knows the state of a member's disk, or cannot learn it: the first release reports none.
+    /// Returns whether this node knows the state of a member's disk.
     fn knows_disk(&self, core: &Core, now: Time, node: raft::NodeId) -> bool {
         planted!("unreported_disk_taken_for_good" => return true);
-        let is_older = |member| self.statements.is_older_release(now, member);
         if node == core.raft.id() {
             return knows_own_room(core, now);
         }
-        self.relief.rooms.has_reported(now, node) || core.members.current().member(node).is_some_and(is_older)
+        self.relief.rooms.has_reported(now, node)
     }
 
     /// The voters of `wanted` that count for its quorum, or the disk that prevents the change. Raft checks for silent voters.
@@ -154,7 +153,7 @@ impl Peers {
     }
 
     fn as_bridge(&self, core: &Core, now: Time, node: raft::NodeId) -> Option<Bridge> {
-        // An older build does not say whom it hears.
+        // Only its account says whom it hears.
         self.statements
             .account(now, core.members.current().member(node)?)?;
         let hears = |other| !self.are_apart(core, now, node, other);

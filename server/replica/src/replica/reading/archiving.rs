@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::archive::{ChangeCursor, ChangesRequest, MAX_ARCHIVED_LEASES, Moment, Source};
-use raftkv_protocol::internal::ExtensionCommand;
+use raftkv_protocol::archive::{ChangeCursor, ChangesRequest, Moment, Source};
 use raftkv_protocol::internal::NodeMessage;
-use raftkv_protocol::{Answer, BackupPiece, CheckedCommand, ClusterId, ClusterVersion, ErrorCode, Failure};
+use raftkv_protocol::{Answer, BackupPiece, CheckedCommand, ClusterId, ErrorCode, Failure};
 use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, RoleName, Time};
 
@@ -22,36 +21,16 @@ use crate::store::{HistoryQuery, HistoryWanted};
 /// Lag above which an archive is stale. The console and the alert have the same limit.
 const STALE: Duration = Duration::from_secs(60);
 
-/// A request for a page of changes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct AskedChanges {
-    pub(crate) request: ChangesRequest,
-    /// False for an archiver of release 0.5 or older, which takes all leases in one page.
-    pub(crate) with_callers: bool,
-}
-
 /// The page of changes to read from the present state.
-pub(crate) fn wanted(core: &Core, now: Time, asked: &AskedChanges) -> Result<HistoryWanted, Failure> {
-    let AskedChanges {
-        request,
-        with_callers,
-    } = *asked;
+pub(crate) fn wanted(core: &Core, now: Time, request: &ChangesRequest) -> Result<HistoryWanted, Failure> {
     let (source, current) = (core.source(), core.store.revision());
     let after = request.after.filter(|(of, _)| *of == source);
     let after = after.map_or(ChangeCursor::after(current), |(_, after)| after);
     if after.revision > current {
         return Err(future(after.revision, current));
     }
-    if !with_callers && core.store.lease_count() > MAX_ARCHIVED_LEASES {
-        let message = format!(
-            "this archiver can hold at most {MAX_ARCHIVED_LEASES} leases: upgrade kvctl, or revoke unused ones"
-        );
-        return Err(Failure::new(ErrorCode::TooLarge, message));
-    }
     let moment = present_moment(core, now)?;
-    let wanted = core
-        .store
-        .archive_wanted((source, after), (request.known, with_callers), moment);
+    let wanted = core.store.archive_wanted((source, after), request.known, moment);
     Ok(HistoryWanted {
         query: HistoryQuery::Archive(Box::new(wanted)),
         to: current,
@@ -129,14 +108,14 @@ impl Core {
             // If the proposal is refused or lost, the next report repeats it.
             let _ = self.propose_own(
                 now,
-                &CheckedCommand::auth(ExtensionCommand::ExpectArchive(true).into()),
+                &CheckedCommand::auth(raftkv_protocol::AuthCommand::ExpectArchive(true)),
             );
         }
     }
 
-    /// Returns whether the cluster could remember an archive, and does not.
+    /// Returns whether the cluster does not remember that it has an archive.
     fn has_forgotten_archive(&self) -> bool {
-        self.members.version() >= ClusterVersion::V4 && !self.store.auth().expects_archive()
+        !self.store.auth().expects_archive()
     }
 
     /// Age of the newest state in the archive. It keeps growing when the reports end. Without any report, the

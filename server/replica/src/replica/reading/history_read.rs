@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftkv_protocol::archive::ChangesRequest;
 use raftkv_protocol::{
     Answer, At, Change, Consistency, DiffPage, Difference, ErrorCode, Failure, HistoryCursor, HistoryPage,
     HistoryRequest, HistorySubject, MAX_PAGE_CHANGES, Revision,
@@ -26,11 +27,11 @@ pub(crate) struct HistoryRead {
 enum Asked {
     /// The request, with the position of its cursor.
     History(HistoryRequest),
-    Archive(archiving::AskedChanges),
+    Archive(ChangesRequest),
 }
 
 impl HistoryRead {
-    pub(crate) fn for_archive(request: archiving::AskedChanges, place: Arc<ClientKey>) -> HistoryRead {
+    pub(crate) fn for_archive(request: ChangesRequest, place: Arc<ClientKey>) -> HistoryRead {
         HistoryRead {
             request: Asked::Archive(request),
             place,

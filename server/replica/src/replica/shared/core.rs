@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, CheckedCommand, ClusterVersion, GroupId, MemberId, NodeId, PeerMessage, RaftBody, RaftMessage,
+    Address, CheckedCommand, GroupId, MemberId, NodeId, PeerMessage, RaftBody, RaftMessage,
 };
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{
@@ -23,9 +23,7 @@ use super::promises::Promises;
 use super::space::Space;
 use super::waits::Waits;
 use crate::replica::types::config::ReplicaSettings;
-use crate::replica::{
-    NodeConfig, Output, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber,
-};
+use crate::replica::{Output, Quarantine, ReceivedState, Restored, RestoredState, SnapshotNumber};
 use crate::store::{PageNumber, Store, StoreNumber};
 
 /// Shared state of a node that belongs to a cluster.
@@ -147,6 +145,11 @@ impl Core {
             .expect("a node's store starts after the bootstrap entry")
     }
 
+    /// Returns whether the log ends at a cluster version that is only replayed.
+    pub(crate) fn needs_raise(&self) -> bool {
+        self.members.version() < self.config.lowest_serving_version
+    }
+
     /// Returns whether `member` has responded within the last election time-out.
     pub(crate) fn is_alive(&self, now: Time, member: NodeId) -> bool {
         let heard = self.last_response(now, member);
@@ -190,20 +193,6 @@ impl Core {
         self.is_new(self.config.introduction.identity) && !mutant("new_member_acts_on_a_former_list")
     }
 
-    /// Returns whether a process of a release up to 0.5 must be a former machine of a member that is stored elsewhere (R108): the
-    /// cluster's version excludes the release, or the member has been at that address. A node that has known no leader since its
-    /// start may have missed a move back.
-    pub(crate) fn bars_older_release(&self, member: NodeId, at: &Address) -> bool {
-        let is_current = self.presences.has_known_leader || mutant("lagging_member_refuses_a_move_back");
-        let has_left = is_current
-            && self
-                .members
-                .roster()
-                .has_been_at(self.members.first(), member, at);
-        (has_left || self.members.version() >= ClusterVersion::V5)
-            && !mutant("former_machine_of_an_older_release_welcomed")
-    }
-
     /// Address of a node: preferably as announced by itself, then as configured, then as learned indirectly. The members of an
     /// admission are among the last, and replace those of a log that ends earlier.
     pub(crate) fn address_of(&self, node: raft::NodeId) -> Option<&Address> {
@@ -222,11 +211,6 @@ impl Core {
         self.members = members;
         self.store
             .set_flexible_budget(self.config.memory_defaults.memtables);
-    }
-
-    pub(crate) fn set_config(&mut self, config: ReplicaSettings) {
-        self.store.set_flexible_budget(config.memory_defaults.memtables);
-        self.config = config;
     }
 
     /// Maximum age of the store: it contains everything that was acknowledged earlier. `None`: unproven.
@@ -291,8 +275,11 @@ impl Core {
     /// Proposes a command of the leader itself.
     ///
     /// # Errors
-    /// Those of the core. Nothing was proposed.
+    /// Those of [`Core::propose`], also if the cluster version lacks the command. Nothing was proposed.
     pub(crate) fn propose_own(&mut self, now: Time, command: &CheckedCommand) -> Result<(), ProposeError> {
+        if command.cluster_version() > self.members.version() {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
         let proposal = self.own(now, command);
         self.propose(now, vec![proposal]).map(drop)
     }
@@ -300,8 +287,11 @@ impl Core {
     /// Appends entries after the promises that precede them (R106), and returns the first one.
     ///
     /// # Errors
-    /// Those of the core. None of these entries was proposed.
+    /// Those of the core, or `NotLeader` before the leader has raised an old cluster version (R173). None of these entries was proposed.
     pub(crate) fn propose(&mut self, now: Time, proposals: Vec<Proposal>) -> Result<EntryId, ProposeError> {
+        if self.needs_raise() && !mutant("entries_precede_the_raise") {
+            return Err(ProposeError::NotLeader { leader: None });
+        }
         planted!("entries_overtake_promises" => return self.raft.propose(now, proposals));
         self.propose_promises(now)?;
         self.raft.propose(now, proposals)
@@ -325,7 +315,7 @@ impl Core {
 
 /// The store over the flushed state, or an empty store that starts after the bootstrap entry.
 fn restored_store(
-    config: &NodeConfig,
+    config: &ReplicaSettings,
     members: &Members,
     base: Index,
     state: Option<RestoredState>,

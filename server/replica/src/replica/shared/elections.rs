@@ -8,8 +8,7 @@
 //! Therefore the first election after a start uses a term that comes from the time of day, and so exceeds every term
 //! that the cluster has used. C then sees the conflict, and keeps its writes.
 
-use raftkv_protocol::ClusterVersion;
-use raftkv_raft::simulation::{mutant, planted};
+use raftkv_raft::simulation::planted;
 use raftkv_raft::{Index, Term, Time};
 
 use super::core::Core;
@@ -18,15 +17,12 @@ use super::core::Core;
 const TERM_US: u64 = 100_000;
 
 impl Core {
-    /// Sets the lowest term of the next campaign, if a member has started and no leader was heard since. Below cluster
-    /// version 5 it does not: the node with the lost entries may run an older release, which would abort at the conflict.
+    /// Sets the lowest term of the next campaign, if a member has started and no leader was heard since.
     pub(crate) fn skip_forgotten_terms(&mut self, now: Time) {
         let contact = self.raft.leader_contact(now);
         let start = &mut self.presences.start_without_leader;
         start.take_if(|start| contact.is_some_and(|ago| ago < now.since(*start)));
-        let may_have_forgotten = start.is_some()
-            && self.raft.last().index > Index::FIRST
-            && (self.members.version() >= ClusterVersion::V5 || mutant("term_jumps_beside_older_releases"));
+        let may_have_forgotten = start.is_some() && self.raft.last().index > Index::FIRST;
         planted!("forgotten_terms_used_again" => let may_have_forgotten = false);
         let now_us = self.clock.own_wall_us(now).filter(|_| may_have_forgotten);
         self.raft

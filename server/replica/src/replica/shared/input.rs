@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{Message, NodeMessage};
 use raftkv_protocol::{Address, NodeId, PeerMessage, Request, Revision};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, WriteNumber};
 
@@ -36,10 +35,8 @@ pub enum Input {
     /// The clients of these writes have gone. Those that have not left for the log or the leader never will (R161). Each
     /// still gets its answer.
     Cancelled(BTreeSet<Token>),
-    /// A message of another node, in a released form.
+    /// A message of another node.
     Peer(PeerMessage),
-    /// Any other message of another node.
-    Message(NodeMessage),
     /// A connection to or from the process at this address was reset, or closed by that process.
     PeerReset(Address),
     /// All log writes up to this number are durable.
@@ -139,15 +136,6 @@ pub enum Input {
     Warning { warning: Warning, until: Time },
 }
 
-impl From<Message> for Input {
-    fn from(message: Message) -> Input {
-        match message {
-            Message::Peer(message) => Input::Peer(message),
-            Message::Node(message) => Input::Message(message),
-        }
-    }
-}
-
 /// Result of `Replica::handle`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Handled {
@@ -168,7 +156,7 @@ pub enum Patience {
     Deadline,
 }
 
-/// The parts of a read that its released [`Request`] cannot carry.
+/// The parts of a read that do not travel with its [`Request`].
 #[derive(Debug, Default)]
 pub struct ReadOptions {
     /// The client of a request for a page. Clients share the read threads.

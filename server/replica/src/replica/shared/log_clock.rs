@@ -392,7 +392,7 @@ impl Core {
         let Some(wall_time) = self.clock.wall_time_to_record(now, applied) else {
             return;
         };
-        let proposal = wall_time.proposal(self.members.version());
+        let proposal = wall_time.proposal();
         // If the proposal is refused, the next poll repeats it.
         if self.propose(now, vec![proposal]).is_ok() {
             mark("time of day recorded");

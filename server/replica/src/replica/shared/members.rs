@@ -151,7 +151,7 @@ impl Members {
     }
 
     /// Configurations to store in the flush metadata with a state up to `applied`, while the log starts after
-    /// `base`: those in use, and the one as of `base`, without which releases before 0.4 do not start.
+    /// `base`: those in use, and the one as of `base`, which a start needs.
     ///
     /// The log of a quiet cluster can hold years of changes. Each flush would write all of them again, and each listing
     /// would read them.

@@ -9,6 +9,7 @@
 //! | `Damaged` | yes | no | with a copy of another member's state |
 //! | `Suspended` | no | yes | when a member confirms the node, or after `raftkv resume`; never after a removal |
 //! | `Restoring` | yes | yes | when a second node votes |
+//! | `OldVersion` | yes | yes | when it has applied the raise of the cluster version (R173) |
 //!
 //! Several can hold at once. Then each takes away what it takes alone, and the first one is reported.
 //!
@@ -16,6 +17,7 @@
 
 use raftkv_protocol::ErrorCode;
 use raftkv_protocol::internal::Reason;
+use raftkv_raft::simulation::mutant;
 
 use super::core::Core;
 use super::presences::Part;
@@ -59,6 +61,8 @@ pub enum Outage {
     Suspended,
     /// Its restored cluster waits for a second voter.
     Restoring,
+    /// Its state has a cluster version that is only replayed.
+    OldVersion,
 }
 
 /// Whether the node can serve its clients, and why not. The driver sends them to other nodes when it cannot (R160).
@@ -66,7 +70,7 @@ pub enum Outage {
 pub enum Gate {
     /// It serves, or waits for an ordinary election.
     Open,
-    /// It has just started, and is about to found a cluster or to continue a restored one. Calls wait for that.
+    /// It has just started, and is about to found a cluster, or to continue a restored or an old one. Calls wait for that.
     Opening,
     /// It refuses all requests. A new member counts as [`Outage::Unformed`] until it has applied its own admission.
     Closed(Outage),
@@ -102,7 +106,7 @@ impl Gate {
             | Gate::Leaderless
             | Gate::Opening
             | Gate::Stalled
-            | Gate::Closed(Outage::Unformed | Outage::Restoring) => Handshake::Wait,
+            | Gate::Closed(Outage::Unformed | Outage::Restoring | Outage::OldVersion) => Handshake::Wait,
             Gate::Full | Gate::Closed(_) => Handshake::Close,
         }
     }
@@ -133,9 +137,11 @@ impl Outage {
     pub(crate) fn code(self) -> ErrorCode {
         match self {
             Outage::Unformed | Outage::Diverged => ErrorCode::NoLeader,
-            Outage::Stopping | Outage::Damaged | Outage::Suspended | Outage::Restoring => {
-                ErrorCode::NotServing
-            }
+            Outage::Stopping
+            | Outage::Damaged
+            | Outage::Suspended
+            | Outage::Restoring
+            | Outage::OldVersion => ErrorCode::NotServing,
         }
     }
 }
@@ -153,8 +159,11 @@ impl Core {
             Some(Outage::Damaged)
         } else if !votes {
             Some(Outage::Suspended)
+        } else if self.presences.awaits_second_voter {
+            Some(Outage::Restoring)
         } else {
-            self.presences.awaits_second_voter.then_some(Outage::Restoring)
+            let is_old = self.store.cluster_version() < self.config.lowest_serving_version;
+            (is_old && !mutant("old_version_serves")).then_some(Outage::OldVersion)
         };
         Mode {
             votes,
@@ -171,8 +180,23 @@ impl Core {
             Outage::Suspended if self.raft.is_behind() => Some(BEHIND.to_owned()),
             Outage::Suspended => self.presences.explanation(),
             Outage::Restoring => Some(RESTORING.to_owned()),
+            Outage::OldVersion => Some(self.wait_for_raise()),
             Outage::Stopping | Outage::Unformed => None,
         };
         explanation.expect("the outage is that of the core's mode")
+    }
+
+    fn wait_for_raise(&self) -> String {
+        let (present, needed) = (self.store.cluster_version(), self.config.lowest_serving_version);
+        let remedy = match self.leader_name().filter(|leader| *leader != self.config.introduction.name) {
+            _ if !self.needs_raise() => "the raise is under way".to_owned(),
+            Some(leader) => format!("if the leader {leader} still runs raftkv 0.8, run: kvctl cluster-version raise"),
+            None => "a leader raises it as soon as a majority of the voters runs; nodes of raftkv 0.7 or older do not \
+                count, so stop and upgrade all of those"
+                .to_owned(),
+        };
+        format!(
+            "the cluster has version {present}, and this node serves only from version {needed} on; {remedy}"
+        )
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::internal::NodeMessage;
-use raftkv_protocol::{Address, Request, Response, Revision};
+use raftkv_protocol::{Address, PeerMessage, Request, Response, Revision};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{mutant, planted};
 
@@ -77,7 +77,10 @@ impl Outbox {
 
     pub(crate) fn send(&mut self, to: &Address, message: NodeMessage) {
         let to = to.clone();
-        self.push(Output::SendNode { to, message });
+        self.push(Output::Send {
+            to,
+            message: PeerMessage::Node(message),
+        });
     }
 
     /// Puts these outputs before all others of the batch.

@@ -76,8 +76,6 @@ pub(crate) struct Presences {
     pub(crate) next_telling: Time,
     /// The last start of this process or of another member's, until a leader is heard after it.
     pub(crate) start_without_leader: Option<Time>,
-    /// Whether this process has ever known a leader.
-    pub(crate) has_known_leader: bool,
     /// The members that have spoken since this process started. So they have had a log.
     pub(crate) seen: BTreeMap<NodeId, Seen>,
     /// Indirectly learned addresses of identities that no local configuration lists yet.
@@ -96,7 +94,6 @@ impl Presences {
             unknown_peers: unknown_peers(ours, stored),
             next_telling: now,
             start_without_leader: Some(now),
-            has_known_leader: false,
             seen: BTreeMap::new(),
             learned_addresses: Latest::default(),
         }
@@ -274,7 +271,6 @@ mod tests {
             unknown_peers: Vec::new(),
             next_telling: Time(0),
             start_without_leader: None,
-            has_known_leader: true,
             seen: BTreeMap::new(),
             learned_addresses: Latest::default(),
         }

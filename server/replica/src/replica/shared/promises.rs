@@ -119,7 +119,7 @@ impl Core {
         }
         let configuration = self.raft.configuration();
         let is_alive = |voter: &raftkv_raft::NodeId| self.is_alive(now, NodeId(voter.0));
-        self.members.version() >= ClusterVersion::V4
+        self.has_promises()
             && self.promises.taken_over == Some(self.raft.term())
             && self.promises.made.0 + leases <= MOST_PER_INTERVAL
             && self.has_applied_its_term()
@@ -131,6 +131,11 @@ impl Core {
             && configuration.voters.iter().all(is_alive)
             && self.raft.transfer_target().is_none()
             && self.clock.now_us(now) < self.promises_due_us()
+    }
+
+    /// Returns whether a leader of this cluster version can have made promises.
+    fn has_promises(&self) -> bool {
+        self.members.version() >= ClusterVersion::V4
     }
 
     fn has_applied_its_term(&self) -> bool {
@@ -145,7 +150,7 @@ impl Core {
     }
 
     /// Returns whether the last renewal of a lease has the mark of a restarted leader. Any other renewal right before a
-    /// record counts too, which only makes the next one wait for the disks. Older builds ignore the mark.
+    /// record counts too, which only makes the next one wait for the disks. Leaders of cluster version 4 have ignored the mark.
     fn is_prolonged(&self, lease: LeaseTimes) -> bool {
         self.members.version() >= ClusterVersion::V5
             && self.store.wall_clock().has_record_at(lease.renewed_us + 1)
@@ -297,11 +302,10 @@ impl Core {
                 self.promises.forgotten = Forgotten::Until { term, log_time_us };
             }
             Forgotten::Any { ask_at } => {
-                let can_ask = self.members.version() >= ClusterVersion::V4 && self.mode().votes;
                 let leader = self
                     .raft
                     .leader()
-                    .filter(|leader| can_ask && now >= ask_at && *leader != self.raft.id());
+                    .filter(|leader| self.mode().votes && now >= ask_at && *leader != self.raft.id());
                 if let Some(to) = leader.and_then(|leader| self.address_of(leader)) {
                     let (identity, incarnation) =
                         (self.config.introduction.identity, self.presences.incarnation);
@@ -361,8 +365,7 @@ impl Core {
         planted!("new_leader_forgets_promises" => self.promises.noted.clear());
         let has_restarted =
             self.promises.forgotten != Forgotten::None && !mutant("restarted_leader_trusts_its_log");
-        if self.members.version() >= ClusterVersion::V4 && (has_restarted || !self.promises.noted.is_empty())
-        {
+        if self.has_promises() && (has_restarted || !self.promises.noted.is_empty()) {
             if !self.has_applied_its_term() {
                 return false;
             }
@@ -386,7 +389,7 @@ impl Core {
                 let log_time_us = end_us + 1;
                 let record = wall_us.map(|wall_us| WallTime { log_time_us, wall_us });
                 let mut proposals = renewals(&ids, end_us);
-                proposals.extend(record.map(|record| record.proposal(self.members.version())));
+                proposals.extend(record.map(WallTime::proposal));
                 if self.raft.propose(now, proposals).is_err() {
                     return false;
                 }

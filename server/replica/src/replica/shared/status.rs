@@ -102,20 +102,8 @@ impl Core {
 
     /// Refusal for a command above the cluster version.
     pub(crate) fn version_too_low(&self, command: &CheckedCommand) -> Response {
-        self.refusal(
-            ErrorCode::BadRequest,
-            &self.needs_version(command.cluster_version()),
-        )
-    }
-
-    /// Explains that a call needs a higher cluster version.
-    pub(crate) fn needs_version(&self, needed: ClusterVersion) -> String {
-        Reason::version_too_low(needed, self.members.version())
-    }
-
-    /// The reason why no preference and no switch of the voters is possible. An older leader could not decode the request.
-    pub(crate) fn refusal_of_placements(&self) -> Option<String> {
-        (self.members.version() < ClusterVersion::V5).then(|| self.needs_version(ClusterVersion::V5))
+        let message = Reason::version_too_low(command.cluster_version(), self.members.version());
+        self.refusal(ErrorCode::BadRequest, &message)
     }
 
     /// Public id of this node, if its log or its admission shows one.

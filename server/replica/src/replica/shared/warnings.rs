@@ -147,7 +147,7 @@ impl Core {
             None => format!(
                 "--join {} has no effect on it. To join that cluster, start this node with an empty data \
                  directory; otherwise remove the flag",
-                self.config.join.as_ref()?
+                self.config.join.first()?
             ),
         };
         Some(WarningKind::OnlyVoter.warning(format!(

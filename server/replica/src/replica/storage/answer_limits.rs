@@ -1,9 +1,8 @@
 //! Keeps the stored answers within their budget (R130). No request is refused for them, because a
 //! delete must work on a full disk, so they are dropped through the log instead.
 
-use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::Forgetting;
-use raftkv_protocol::{CheckedCommand, ClusterVersion};
+use raftkv_protocol::{AuthCommand, CheckedCommand};
 use raftkv_raft::{EntryId, RoleName, Time};
 
 use crate::replica::shared::core::Core;
@@ -21,14 +20,13 @@ impl AnswerLimits {
         let is_pending = |last: EntryId| last.term == core.raft.term() && last.index > core.applied();
         if receipts.max(results) <= most_bytes
             || core.raft.role() != RoleName::Leader
-            || core.members.version() < ClusterVersion::V5
             || core.store.hold().is_some()
             || self.0.is_some_and(is_pending)
         {
             return;
         }
         // If the proposal is refused, the next poll repeats it.
-        let forget = CheckedCommand::auth(ExtensionCommand::Forget(Forgetting::Beyond(most_bytes)).into());
+        let forget = CheckedCommand::auth(AuthCommand::Forget(Forgetting::Beyond(most_bytes)));
         if core.propose_own(now, &forget).is_ok() {
             self.0 = Some(core.raft.last());
         }

@@ -6,8 +6,8 @@
 //! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first
 //!   time ten minutes after its start, and nothing announces that.
 
+use raftkv_protocol::Revision;
 use raftkv_protocol::internal::HistoryLimit;
-use raftkv_protocol::{ClusterVersion, Revision};
 
 use crate::replica::HistoryDefaults;
 use crate::replica::shared::core::Core;
@@ -30,9 +30,6 @@ pub(crate) fn oldest_within_limits(core: &Core, history: &HistoryStatistics) -> 
     let (mut limits, now_us) = (core.config.retention.history, core.store.log_time_us());
     let most_bytes = core.space.most_history_bytes();
     limits.max_bytes = limits.max_bytes.min(most_bytes);
-    if core.store.cluster_version() < ClusterVersion::V2 {
-        return oldest_within(history, limits, u64::MAX, now_us);
-    }
     let leeway = Leeway {
         defaults: core.config.history_defaults,
         is_compaction_expected: now_us < core.store.compaction_expected_until_us(),

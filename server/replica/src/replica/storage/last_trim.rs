@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{ClusterVersion, Revision};
+use raftkv_protocol::Revision;
 use raftkv_raft::Time;
 
 use crate::store::Store;
@@ -32,7 +32,7 @@ impl LastTrim {
         if store.oldest_kept() < store.revision() {
             // Clients write again, so ordinary flushes follow.
             self.flush_at = Time::NEVER;
-        } else if is_trimmed && store.cluster_version() >= ClusterVersion::V2 {
+        } else if is_trimmed {
             self.flush_at = now.after(DELAY);
         }
     }

@@ -42,17 +42,6 @@ pub enum ForwardOutcome {
 
 /// Result of adding a part to the snapshot that is being received.
 #[derive(Debug)]
-pub enum PartTaken {
-    /// The part at this position is needed next.
-    Wanted(Bytes),
-    /// The snapshot is complete and durable, in files of its own.
-    Whole(Box<ReceivedState>),
-    /// The snapshot was discarded for this reason: it is invalid, or [`crate::store::snapshot::NO_ROOM`].
-    Broken(&'static str),
-}
-
-/// Like the released [`PartTaken`], with the lack of space as a value.
-#[derive(Debug)]
 pub enum PartOutcome {
     /// The part at this position is needed next.
     Wanted(Bytes),

@@ -1,9 +1,8 @@
 //! Settings and restored state that a node starts with.
 
-use std::ops::Deref;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, Introduction, Urls};
+use raftkv_protocol::{Address, ClusterVersion, Introduction, Limits, Urls};
 use raftkv_raft::{self as raft, Entry};
 
 use crate::disk::Disk;
@@ -13,19 +12,17 @@ use crate::replica::Quarantine;
 use crate::store::history::HistoryLimits;
 use crate::store::{FlushMetadata, StoreConfig, StoreNumber, Tables};
 
-/// Settings of a node.
+/// Settings of a replica.
 #[derive(Clone, Debug)]
-pub struct NodeConfig {
+pub struct ReplicaSettings {
     /// Name, identity, addresses and peer list of this node; `formed` is ignored.
     pub introduction: Introduction,
-    /// Address of a cluster member to send join requests to. `None`: the node bootstraps a cluster with its
-    /// peers.
-    /// The addresses of several members are separated by commas.
-    pub join: Option<Address>,
+    /// The members that get its join requests. Without any, the node bootstraps a cluster with its peers.
+    pub join: Vec<Address>,
     /// Settings of the consensus core.
     pub raft: raft::Config,
     /// Size limits of keys and values.
-    pub limits: raftkv_protocol::Limits,
+    pub limits: Limits,
     /// Maximum number of pending requests. Further ones are refused as `Overloaded`.
     pub max_pending_requests: usize,
     /// Maximum number of listing pages that are read at the same time, and also of past records. Each holds the
@@ -41,20 +38,15 @@ pub struct NodeConfig {
     pub scrub: ScrubConfig,
     /// Program version, reported by `status`.
     pub version: String,
-}
-
-/// All settings of a replica. The released [`NodeConfig`] cannot grow, so new ones stand beside it.
-#[derive(Clone, Debug)]
-pub struct ReplicaSettings {
-    /// The released settings, whose fields can be read as if they stood here.
-    pub node: NodeConfig,
+    /// The lowest cluster version at which it serves. The simulator lowers it to write the logs of older releases.
+    pub lowest_serving_version: ClusterVersion,
     /// The limits of history that give way to clients that compact it.
     pub history_defaults: HistoryDefaults,
     /// The budgets of memory that shrink for large values, and while the node is idle.
     pub memory_defaults: MemoryDefaults,
     /// Whether the node repairs itself.
     pub may_repair: bool,
-    /// The URLs that the member list shows for this node from cluster version 2 on. Peer URLs count only if they
+    /// The URLs that the member list shows for this node. Peer URLs count only if they
     /// contain the node's address, and none were set by a reservation or an update.
     pub urls: Urls,
     /// Addresses beside those of `peers` and `join` at which members of its cluster are or were.
@@ -67,10 +59,23 @@ pub struct ReplicaSettings {
     pub lacks_peers: bool,
 }
 
-impl From<NodeConfig> for ReplicaSettings {
-    fn from(node: NodeConfig) -> ReplicaSettings {
+impl ReplicaSettings {
+    /// The default settings of this node.
+    #[must_use]
+    pub fn new(introduction: Introduction) -> ReplicaSettings {
         ReplicaSettings {
-            node,
+            introduction,
+            join: Vec::new(),
+            raft: raft::Config::default(),
+            limits: Limits::default(),
+            max_pending_requests: 100,
+            page_readers: 4,
+            leader_wait: Duration::from_secs(1),
+            store: StoreConfig::default(),
+            retention: RetentionConfig::default(),
+            scrub: ScrubConfig::default(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            lowest_serving_version: ClusterVersion::LOWEST_SERVING,
             history_defaults: HistoryDefaults::default(),
             memory_defaults: MemoryDefaults::default(),
             may_repair: true,
@@ -80,22 +85,6 @@ impl From<NodeConfig> for ReplicaSettings {
             shared: Vec::new(),
             lacks_peers: false,
         }
-    }
-}
-
-impl ReplicaSettings {
-    /// The addresses of `--join`, which the released field separates by commas.
-    pub(crate) fn join_addresses(&self) -> impl Iterator<Item = Address> {
-        let addresses = self.join.iter().flat_map(|at| at.0.split(','));
-        addresses.filter(|one| !one.is_empty()).map(Address::from)
-    }
-}
-
-impl Deref for ReplicaSettings {
-    type Target = NodeConfig;
-
-    fn deref(&self) -> &NodeConfig {
-        &self.node
     }
 }
 
@@ -171,7 +160,6 @@ impl Default for ScrubConfig {
 
 /// Which limits of history are defaults. By default none is, so all of them always hold.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct HistoryDefaults {
     /// The operator has not set the age.
     pub age: bool,
@@ -189,7 +177,6 @@ pub struct HistoryDefaults {
 
 /// Which budgets of memory are defaults, and can shrink. By default none is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MemoryDefaults {
     /// The operator has not set the budget of the memtables.
     pub memtables: bool,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{Address, Failure, NodeId, PeerMessage, Request, Response, Revision};
 use raftkv_raft::{self as raft, Entry, EntryId, Fetch, Index, Time, Write};
 
@@ -22,8 +21,6 @@ use crate::store::{
 pub enum Output {
     /// Send a message. It may be lost, duplicated or delayed.
     Send { to: Address, message: PeerMessage },
-    /// Like [`Output::Send`], for the messages without a released form.
-    SendNode { to: Address, message: NodeMessage },
     /// Append to the log durably; answered by `Input::Persisted`.
     Write(Write),
     /// Read entries back from the log; answered by `Input::Fetched`.

@@ -206,15 +206,6 @@ impl Forwards {
         out: &mut Outbox,
     ) -> Option<Forwarded> {
         let request = self.sent.remove(&token)?;
-        if let (Forwarded::Write(write), ForwardOutcome::Answered(response)) = (&request, &outcome)
-            && matches!(&response.outcome, Err(failure) if matches!(failure.code, ErrorCode::BadRequest | ErrorCode::TooLarge))
-            && write.command.cluster_version() > core.members.version()
-        {
-            // A leader with an older build only says that it cannot decode the command, or names a fixed limit.
-            let response = core.version_too_low(&write.command);
-            out.answer(request.into_ticket(), response);
-            return None;
-        }
         let is_write = matches!(request, Forwarded::Write(_));
         match outcome {
             ForwardOutcome::Answered(response) if is_not_leader(&response) => {

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Limits, Response, TxnResult};
+use raftkv_protocol::{Address, Answer, Branch, CheckedCommand, ErrorCode, Response, TxnResult};
 use raftkv_raft::simulation::{mark, planted};
 use raftkv_raft::{EntryId, Index, ProposeError, RoleName, Term, Time};
 
@@ -348,11 +348,8 @@ impl Writes {
                 (_, Hop::First) if write.ticket.deadline <= now => {
                     out.answer(write.ticket, core.no_leader_in_time())
                 }
-                // A leader with an older build would close the connection, with all other requests on it.
-                (Some(_), Hop::First)
-                    if write.command.encoded().len() > Limits::default().request_bytes
-                        && write.command.cluster_version() > core.members.version() =>
-                {
+                // A leader of another release may be unable to decode it.
+                (Some(_), Hop::First) if write.command.cluster_version() > core.members.version() => {
                     out.answer(write.ticket, core.version_too_low(&write.command));
                 }
                 (Some(to), Hop::First) => forwarded.push((to.clone(), Forwarded::Write(write))),
@@ -419,7 +416,7 @@ impl Writes {
         planted!("later_leaders_drop_writes" if core.raft.term().0 > 2 => return planted::drop_all(core, batch, out));
         let stamp = core.stamp(now);
         let mut proposals = proposals::of_writes(&batch, stamp);
-        let authors = proposals::of_authors(&batch, stamp, core.members.version());
+        let authors = proposals::of_authors(&batch, stamp);
         let before_first = u64::from(authors.is_some());
         proposals.splice(..0, authors);
         match core.propose(now, proposals) {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::ExtensionCommand;
+use raftkv_protocol::AuthCommand;
 use raftkv_protocol::{
     Answer, Branch, Command, Condition, Dialect, LeaseId, Once, Revision, SessionId, Txn, TxnResult,
 };
@@ -67,10 +67,10 @@ impl Store {
                 idempotency_key,
                 command,
             } => self.execute_once(entry, idempotency_key, command),
-            Command::Auth(ref change) => Some(Ok(match ExtensionCommand::of(change) {
-                Some(ExtensionCommand::Forget(forgetting)) => self.forget(forgetting),
-                // The table of users also stores whether there is an archive.
-                Some(ExtensionCommand::ExpectArchive(_)) | None => tables.auth.change_auth(change, context),
+            Command::Auth(ref change) => Some(Ok(match **change {
+                AuthCommand::Forget(forgetting) => self.forget(forgetting),
+                // The table of users also stores the rate limits, and whether there is an archive.
+                _ => tables.auth.change_auth(change, context),
             })),
             Command::GrantLease { id, ttl_ms } => {
                 let caller = tables.auth().caller(entry);

@@ -1,7 +1,6 @@
 //! Keys and ranges that a command depends on: their old records determine its effects or are part of its
 //! answer.
 
-use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
     Command, Compare, Condition, Keys, Lifetime, Op, Previous, Shape, Test, Txn, decode_command,
 };
@@ -36,11 +35,9 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         | Command::OpenSessionAs { .. }
         | Command::RenewSession { .. }
         | Command::CloseSession { .. }
+        | Command::Auth(_)
         // The records to hash are read on another thread, and no command depends on the result.
         | Command::Scrub { .. } => {}
-        Command::Auth(change) => match ExtensionCommand::of(change) {
-            None | Some(ExtensionCommand::ExpectArchive(_) | ExtensionCommand::Forget(_)) => {}
-        },
         Command::Put { key, .. } | Command::Delete { key, .. } => tell(Keys::One(key), Need::Record),
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => tell_needs_of_txn(txn, tell),
         Command::Once { command, .. } => {

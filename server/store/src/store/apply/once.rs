@@ -4,9 +4,8 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::ExtensionAnswer;
 use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
-use raftkv_protocol::{Answer, Command, ErrorCode, Owner, Txn, decode_command};
+use raftkv_protocol::{Answer, AuthAnswer, Command, ErrorCode, Owner, Txn, decode_command};
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::{mark, mutant, planted};
 
@@ -96,8 +95,8 @@ impl Store {
             }
         };
         let keys = before - self.tables.batches.key_count();
-        let answer = ExtensionAnswer::Holdings(Holdings::Forgotten { keys, has_more });
-        Answer::Auth(Box::new(answer.into()))
+        let answer = AuthAnswer::Holdings(Holdings::Forgotten { keys, has_more });
+        Answer::Auth(Box::new(answer))
     }
 
     /// Approximate disk space of the receipts, and of the results of sessions, in bytes.

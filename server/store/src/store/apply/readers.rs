@@ -71,14 +71,13 @@ impl Store {
     pub fn archive_wanted(
         &self,
         (source, after): (Source, ChangeCursor),
-        (known, with_callers): (Option<Digests>, bool),
+        known: Option<Digests>,
         now: Moment,
     ) -> ArchiveWanted {
         ArchiveWanted {
             source,
             after,
             known,
-            with_callers,
             now,
             wall_clock: self.wall_clock().clone(),
             cluster_version: self.cluster_version(),

@@ -56,7 +56,7 @@ pub use lsm::{
 };
 pub(super) use lsm::{Found, ReadableRow};
 #[cfg(any(test, feature = "simulation"))]
-pub use twin::{MUTANTS, TwinBase, TwinView};
+pub use twin::{TwinBase, TwinView};
 
 use super::error::StoreError;
 

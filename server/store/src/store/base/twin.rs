@@ -23,34 +23,6 @@ use crate::disk::simulated::Tables;
 use crate::disk::simulated::steps::{self, Step};
 use crate::store::error::StoreError;
 
-/// Planted bugs of tables and large values with their effects. See [`raftkv_raft::simulation`].
-pub const MUTANTS: &[(&str, &str)] = &[
-    (
-        "value_file_not_durable_before_the_ingest",
-        "the name of a value file is not synced when the ingest commits (R36)",
-    ),
-    (
-        "collection_ignores_a_later_flush",
-        "a collection of value files restores a value that a flush has deleted during the copy",
-    ),
-    (
-        "values_moved_beside_a_flush",
-        "a step of the migration of values does not exclude flushes",
-    ),
-    (
-        "table_not_verified_at_a_start",
-        "a start accepts a table with a valid block from another place (R101)",
-    ),
-    (
-        "table_not_verified_before_a_merge",
-        "a compaction gives a valid block from another place a new checksum (R101)",
-    ),
-    (
-        "table_not_verified_in_a_snapshot",
-        "a valid block from another place is sent as a part of the state (R101)",
-    ),
-];
-
 /// Size at which a value file is complete, in bytes. Small, so that few values cause a collection.
 const FILE_BYTES: u64 = 1024;
 

@@ -109,8 +109,6 @@ mod range;
 mod repair;
 mod search;
 mod shared;
-#[cfg(feature = "simulation")]
-pub mod simulation;
 mod stream;
 #[cfg(test)]
 mod tests;

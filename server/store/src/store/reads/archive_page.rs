@@ -29,8 +29,6 @@ pub struct ArchiveWanted {
     pub(in crate::store) source: Source,
     pub(in crate::store) after: ChangeCursor,
     pub(in crate::store) known: Option<Digests>,
-    /// True if the client takes an [`OwnedPage`].
-    pub(in crate::store) with_callers: bool,
     pub(in crate::store) now: Moment,
     pub(in crate::store) wall_clock: WallClock,
     pub(in crate::store) cluster_version: ClusterVersion,
@@ -52,19 +50,8 @@ impl ArchiveWanted {
             .present
             .as_mut()
             .filter(|present| known != Some(present.digests.leases));
-        if self.with_callers {
-            let leases = lacking.map(|_| page_of(&self.leases, Bound::Unbounded));
-            return Ok(OwnedPage { page, leases }.encode());
-        }
-        if let Some(present) = lacking {
-            present.leases = Some(
-                self.leases
-                    .iter()
-                    .map(|(id, lease)| (*id, lease.ttl_ms))
-                    .collect(),
-            );
-        }
-        Ok(page.encode())
+        let leases = lacking.map(|_| page_of(&self.leases, Bound::Unbounded));
+        Ok(OwnedPage { page, leases }.encode())
     }
 
     fn without_leases<F: DiskFile>(
@@ -136,7 +123,7 @@ impl ArchiveWanted {
         let mut hash = Xxh3::new();
         for (id, lease) in &self.leases {
             hash.update([id.0.to_le_bytes(), lease.ttl_ms.to_le_bytes()].as_flattened());
-            if let Some(caller) = lease.caller.filter(|_| self.with_callers) {
+            if let Some(caller) = lease.caller {
                 hash.update(&caller.id(0).to_le_bytes());
             }
         }

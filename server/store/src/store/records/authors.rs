@@ -4,11 +4,10 @@
 //! before it. Authors have no effect on the state or its hash.
 //!
 //! Cluster version 1 lacks this command. There the authors are the payload of a no-op entry: the byte 1, then
-//! [`Authors`] in postcard. raftkv 0.1 stores and replicates this payload, but ignores it.
+//! [`Authors`] in postcard.
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use raftkv_protocol::CheckedCommand;
 use raftkv_raft::{Entry, EntryId};
 use serde::{Deserialize, Serialize};
@@ -68,7 +67,8 @@ impl BatchAuthors {
     }
 
     /// Payload of the no-op entry before entries with these authors, at cluster version 1.
-    pub fn payload<'a>(authors: impl Iterator<Item = Option<&'a str>>) -> Bytes {
+    #[cfg(test)]
+    pub(in crate::store) fn payload<'a>(authors: impl Iterator<Item = Option<&'a str>>) -> bytes::Bytes {
         let encoded = postcard::to_allocvec(&(FORMAT_VERSION, Authors::of(authors)));
         encoded.expect("plain data always encodes").into()
     }

@@ -6,17 +6,13 @@
 //! the same rate. All replicas have the same records and return the same results.
 //!
 //! The record is a [`Command::WallTime`]. Cluster version 1 lacks this command. There it is part of the stamp of
-//! a [`Command::Tick`]: if the session is 0, "sequence" is the wall-clock time. raftkv 0.1 stores and forwards
-//! this number, but ignores it.
+//! a [`Command::Tick`]: if the session is 0, "sequence" is the wall-clock time.
 
 use std::collections::VecDeque;
 
-use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, decode_command};
-use raftkv_raft::simulation::mutant;
+use raftkv_protocol::{CheckedCommand, Command, decode_command};
 use raftkv_raft::{Entry, EntryKind, Proposal, Stamp};
 use serde::{Deserialize, Serialize};
-
-use crate::store::rules::Rules;
 
 /// Maximum number of records; older ones are dropped. Each record adds up to 20 bytes to every flush.
 const MOST_RECORDS: usize = 1000;
@@ -35,33 +31,15 @@ pub struct WallTime {
 
 impl WallTime {
     /// The entry that records this time.
-    #[doc(hidden)]
-    pub fn proposal(self, version: ClusterVersion) -> Proposal {
-        let has_command = Rules::of(version).has_wall_time_command;
-        let (stamp, command) = match has_command || mutant("new_command_at_version_1") {
-            true => (
-                Stamp {
-                    log_time_us: self.log_time_us,
-                    ..Stamp::default()
-                },
-                CheckedCommand::wall_time(self.wall_us),
-            ),
-            false => (self.stamp(), CheckedCommand::tick()),
-        };
+    #[must_use]
+    pub fn proposal(self) -> Proposal {
         Proposal {
             kind: EntryKind::Command,
-            stamp,
-            payload: command.encoded().clone(),
-        }
-    }
-
-    /// Stamp for the entry that records this time at cluster version 1.
-    #[must_use]
-    pub fn stamp(self) -> Stamp {
-        Stamp {
-            log_time_us: self.log_time_us,
-            sequence: self.wall_us,
-            ..Stamp::default()
+            stamp: Stamp {
+                log_time_us: self.log_time_us,
+                ..Stamp::default()
+            },
+            payload: CheckedCommand::wall_time(self.wall_us).encoded().clone(),
         }
     }
 
@@ -189,7 +167,11 @@ mod tests {
                     index: Index::FIRST,
                 },
                 kind: EntryKind::Command,
-                stamp: WallTime { log_time_us, wall_us }.stamp(),
+                stamp: Stamp {
+                    log_time_us,
+                    sequence: wall_us,
+                    ..Stamp::default()
+                },
                 payload: Bytes::new(),
                 configuration: None,
             };

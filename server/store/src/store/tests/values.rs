@@ -420,12 +420,15 @@ fn archived_values(
     let (store, mut next, mut values) = (&applier.store, ChangeCursor::after(after), Vec::new());
     while next.revision < store.revision() {
         let wanted = HistoryWanted {
-            query: HistoryQuery::Archive(Box::new(store.archive_wanted((source, next), (None, false), now))),
+            query: HistoryQuery::Archive(Box::new(store.archive_wanted((source, next), None, now))),
             to: store.revision(),
             oldest_kept: store.oldest_kept(),
             max_items: u32::MAX,
         };
-        let page = ChangePage::decode(&wanted.read(&applier.hold(), history)?.archived).unwrap();
+        let page =
+            raftkv_protocol::internal::OwnedPage::decode(&wanted.read(&applier.hold(), history)?.archived)
+                .unwrap()
+                .page;
         values.extend(page.changes.into_iter().map(|change| change.put.unwrap().value));
         next = page.next;
     }

@@ -67,7 +67,7 @@ pub(crate) fn measure_rates(seeds: u64, arguments: &Arguments) -> Result<bool, S
 
 /// A miss is no verdict, so only a seed that fails without any planted bug is a failure.
 pub(crate) fn hunt(arguments: &Arguments) -> Result<bool, String> {
-    let names = mutants::known().into_iter().map(|(name, _)| name);
+    let names = mutants::known();
     let parts = arguments.only.split(',');
     let names = Vec::from_iter(names.filter(|name| parts.clone().any(|part| name.contains(part))));
     if let Some(part) = parts

@@ -17,8 +17,8 @@
 //! That command comes soon under a leader that no fault affects, and at the latest when the cluster is at rest (I20).
 
 use raftkv_model::{Done, Outcome, ProposalId};
-use raftkv_protocol::internal::{ExtensionAnswer, Holdings};
-use raftkv_protocol::{Answer, Command, ErrorCode, Failure, Response, Revision, decode_command};
+use raftkv_protocol::internal::Holdings;
+use raftkv_protocol::{Answer, AuthAnswer, Command, ErrorCode, Failure, Response, Revision, decode_command};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
@@ -269,13 +269,12 @@ fn only_reads(entry: &Entry) -> bool {
 /// Returns an outcome in the form of the model, which does not know how many expired idempotency keys the store still counts.
 fn modelled(outcome: &Result<Answer, Failure>) -> Outcome {
     match outcome.clone().map_err(|failure| failure.code)? {
-        Answer::Auth(answer) => Ok(Answer::Auth(match ExtensionAnswer::of(answer) {
-            Ok(ExtensionAnswer::Holdings(Holdings::Forgotten { has_more, .. })) => {
-                Box::new(ExtensionAnswer::Holdings(Holdings::Forgotten { keys: 0, has_more }).into())
+        Answer::Auth(mut answer) => {
+            if let AuthAnswer::Holdings(Holdings::Forgotten { keys, .. }) = &mut *answer {
+                *keys = 0;
             }
-            Ok(other) => Box::new(other.into()),
-            Err(answer) => answer,
-        })),
+            Ok(Answer::Auth(answer))
+        }
         answer => Ok(answer),
     }
 }

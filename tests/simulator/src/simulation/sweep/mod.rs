@@ -8,10 +8,12 @@
 //! writes.rs      bootstrap, writes and flushes
 //! snapshots.rs   installation of a snapshot
 //! membership.rs  changes of members
+//! upgrades.rs    the raise of an old cluster version
 //! ```
 
 mod membership;
 mod snapshots;
+mod upgrades;
 mod writes;
 
 use std::sync::OnceLock;
@@ -50,10 +52,15 @@ pub struct Failure {
 /// Returns all sweeps.
 #[must_use]
 pub fn all() -> Vec<Sweep> {
-    [writes::sweeps(), snapshots::sweeps(), membership::sweeps()]
-        .into_iter()
-        .flatten()
-        .collect()
+    [
+        writes::sweeps(),
+        snapshots::sweeps(),
+        membership::sweeps(),
+        upgrades::sweeps(),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// Returns the sweep with this name.

@@ -4,7 +4,6 @@
 use raftkv_core::internal::{Output, Restart};
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{LogEvent, Token};
-use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Address, PeerMessage, Response};
 
 use super::clients::Reply;
@@ -13,7 +12,7 @@ use super::machine::Waiting;
 use super::strikes::mark_step;
 use super::watch_threads::Order;
 use super::watchers::Received;
-use super::wire::{answer_words, describe, fingerprint};
+use super::wire::{answer_words, fingerprint};
 use super::{Arrival, Happening, LogRequest, ProcessId, World};
 use crate::simulation::random::mix_bytes;
 use crate::simulation::trace::Traced;
@@ -137,9 +136,8 @@ impl World {
         }
         match effect {
             Output::Send { to, message } | Output::SendBulk { to, message } => {
-                self.send(id.slot, &to, Message::Peer(message))
+                self.send(id.slot, &to, message)
             }
-            Output::SendNode { to, message } => self.send(id.slot, &to, Message::Node(message)),
             Output::RecordDamage(record) => self.arrange_repair(id, RepairStep::Record(*record)),
             Output::SwitchStore(store) => self.arrange_repair(id, RepairStep::Switch(store)),
             // Handshakes are not simulated, and a probe changes only the text of the status.
@@ -240,19 +238,9 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: usize, to: &Address, mut message: Message) {
+    fn send(&mut self, from: usize, to: &Address, mut message: PeerMessage) {
         let Some(to) = self.reached(from, to) else { return };
-        if !self.upgrades.understands(from, &message) {
-            return;
-        }
         self.upgrades.sign(from, &mut message);
-        if message.is_withheld() && self.upgrades.is_old(to) && !self.upgrades.is_old(from) {
-            return;
-        }
-        // No release sends or reads an account.
-        if self.upgrades.is_old(from) || self.upgrades.is_old(to) {
-            message = message.without_account();
-        }
         if let Some(script) = &mut self.script {
             if script.loses.is_some_and(|loses| loses(&message)) {
                 return;
@@ -260,12 +248,12 @@ impl World {
             script.note_message(from, to, &message);
         }
         self.check_sent((from, to), &message);
-        if let Message::Peer(PeerMessage::Raft(raft)) = &message {
+        if let PeerMessage::Raft(raft) = &message {
             self.observer.sends(from, raft);
         }
         let words = fingerprint(&message);
         self.trace.note(self.now, Some(from), Traced::Send, words, || {
-            format!("to node{}: {}", to + 1, describe(&message))
+            format!("to node{}: {}", to + 1, format_args!("{message:?}"))
         });
         let mut arrivals = std::mem::take(&mut self.arrivals);
         self.network.send(self.now, from, to, &mut arrivals);
@@ -285,7 +273,7 @@ impl World {
         self.arrivals = arrivals;
     }
 
-    fn arrange_arrival(&mut self, (from, to): (usize, usize), arrival: Arrival, message: Message) {
+    fn arrange_arrival(&mut self, (from, to): (usize, usize), arrival: Arrival, message: PeerMessage) {
         let (at, message) = match arrival {
             Arrival::Whole(at) if self.scenario.plan.network.encoded => {
                 (at, self.over_the_wire(from, &message))

@@ -16,7 +16,7 @@ impl World {
     ) -> Result<Opened<SimulatedDirectory>, Fault> {
         let (plan, log) = (&self.scenario.plan, self.log_config());
         let flags = node_config(plan, &self.machines, slot);
-        let has_contacts = flags.join.is_some() || flags.introduction.peers.len() > 1;
+        let has_contacts = !flags.join.is_empty() || flags.introduction.peers.len() > 1;
         let machine = &mut self.machines[slot];
         let fresh = match machine.has_run_with_identity {
             true => identity(plan, slot, machine.wipes + 1),

@@ -10,12 +10,12 @@ use raftkv_core::jobs::StoreFiles;
 use raftkv_core::life::{Left, SimulatedDirectory};
 use raftkv_core::log::{Log, LogReader};
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{NodeConfig, Token};
+use raftkv_core::replica::{ReplicaSettings, Token};
 use raftkv_core::store::base::{TwinBase, TwinView};
 use raftkv_core::store::history::History;
 use raftkv_core::store::{PageReader, Store, StoreNumber};
 use raftkv_core::watch::HubSettings;
-use raftkv_protocol::{Address, Introduction, Limits, Member, NodeId, NodeName, Revision};
+use raftkv_protocol::{Address, Introduction, Member, NodeId, NodeName, Revision};
 use raftkv_raft::{Index, Install, Time, Write, WriteNumber};
 
 use super::backups::PieceName;
@@ -213,7 +213,7 @@ pub(super) struct Machine {
     pub(super) name: NodeName,
     pub(super) address: Address,
     /// The settings that a script has given it.
-    pub(super) config: Option<NodeConfig>,
+    pub(super) config: Option<ReplicaSettings>,
     pub(super) disk: SimulatedDisk,
     /// The same disk, with its LSM stores.
     pub(super) directory: SimulatedDirectory,
@@ -421,7 +421,7 @@ pub(super) fn identity(plan: &Plan, slot: usize, wipes: u32) -> NodeId {
 }
 
 /// Returns the configuration of a node at its start.
-pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> NodeConfig {
+pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> ReplicaSettings {
     let machine = &machines[slot];
     if let Some(config) = &machine.config {
         return config.clone();
@@ -444,25 +444,24 @@ pub(super) fn node_config(plan: &Plan, machines: &[Machine], slot: usize) -> Nod
         .map(|peer| (peer.name.clone(), peer.address.clone()))
         .collect();
     peers.sort();
-    NodeConfig {
-        introduction: Introduction {
-            name: machine.name.clone(),
-            identity: machine.identity,
-            address: machine.address.clone(),
-            http: None,
-            peers,
-            heard: Vec::new(),
-            formed: None,
-        },
+    let introduction = Introduction {
+        name: machine.name.clone(),
+        identity: machine.identity,
+        address: machine.address.clone(),
+        http: None,
+        peers,
+        heard: Vec::new(),
+        formed: None,
+    };
+    ReplicaSettings {
         raft: plan.raft.config(slot),
-        limits: Limits::default(),
         max_pending_requests: plan.max_pending_requests,
         page_readers: plan.store.page_readers.unwrap_or(4),
         store: plan.store.config(),
         retention: plan.store.retention(),
         scrub: plan.scrub.config(),
-        join: machine.joins.map(|at| machines[at].address.clone()),
+        join: Vec::from_iter(machine.joins.map(|at| machines[at].address.clone())),
         leader_wait: std::time::Duration::from_micros(plan.leader_wait_us),
-        version: "simulated".to_owned(),
+        ..ReplicaSettings::new(introduction)
     }
 }

@@ -132,7 +132,7 @@ use self::tenants::{TenantStep, Tenants};
 use self::upgrades::Upgrades;
 use self::visitors::{VisitStep, Visitors};
 use self::watchers::{WatchStep, Watchers};
-use self::wire::{describe, fingerprint};
+use self::wire::fingerprint;
 use super::disasters::MOST_MACHINES;
 use super::end::End;
 use super::network::{Arrival, Network};
@@ -658,15 +658,12 @@ impl World {
     }
 
     fn receive(&mut self, to: usize, message: Message) {
-        if !self.upgrades.understands(to, &message) {
-            return;
-        }
         let Some(id) = self.machines[to].process_id() else {
             return;
         };
         self.trace
             .note(self.now, Some(to), Traced::Receive, fingerprint(&message), || {
-                describe(&message)
+                format_args!("{message:?}")
             });
         self.note_heard(id, &message);
         self.handle(id, message);

@@ -2,7 +2,7 @@
 
 use raftkv_core::internal::{Input, Restart};
 use raftkv_core::life::Left;
-use raftkv_protocol::internal::{Message, NodeMessage};
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     ClusterVersion, Introduction, MembershipMessage, NodeId, PeerMessage, RejoinMessage, VersionMessage,
 };
@@ -91,6 +91,6 @@ impl World {
         let (identity, highest) = (IMPOSTOR, ClusterVersion::HIGHEST);
         let report = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
         self.handle(id, Input::Peer(PeerMessage::Membership(report)));
-        self.handle(id, Message::Node(NodeMessage::Rejoin(request)));
+        self.handle(id, PeerMessage::Node(NodeMessage::Rejoin(request)));
     }
 }

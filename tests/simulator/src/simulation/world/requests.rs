@@ -115,7 +115,7 @@ impl World {
         let client = Some(client).filter(|_| mix.has("senders", 2));
         if let Request::Write(command) = request {
             let proposal = ProposalId::of_request(command);
-            if mix.has("authors", 2) {
+            if mix.has("authors", 2) && self.scenario.plan.begins_with_version_2() {
                 command.set_author(Author::new(AUTHORS[proposal.number() as usize % AUTHORS.len()]));
             }
             if let Some(client) = &client {

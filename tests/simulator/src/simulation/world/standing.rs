@@ -11,7 +11,7 @@ use raftkv_core::data_directory::fence;
 use raftkv_core::internal::{FOUNDING_WAIT, Fence, Output, Replica};
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{LogEvent, WarningKind};
-use raftkv_protocol::internal::{Condition, FenceCause, Message, NodeMessage, Occasion};
+use raftkv_protocol::internal::{Condition, FenceCause, NodeMessage, Occasion};
 use raftkv_protocol::{
     Address, ClusterVersion, Introduction, Member, MembershipMessage, MembershipStatus, NodeId, PeerMessage,
     RaftBody,
@@ -113,12 +113,10 @@ impl Machine {
 
 impl World {
     /// Notes a message that a process is about to handle.
-    pub(super) fn note_heard(&mut self, id: ProcessId, message: &Message) {
+    pub(super) fn note_heard(&mut self, id: ProcessId, message: &PeerMessage) {
         let asker = match message {
-            Message::Peer(PeerMessage::Introduce(asker)) => Some(asker),
-            Message::Peer(PeerMessage::Membership(MembershipMessage::JoinRequest(it))) => {
-                Some(&it.introduction)
-            }
+            PeerMessage::Introduce(asker) => Some(asker),
+            PeerMessage::Membership(MembershipMessage::JoinRequest(it)) => Some(&it.introduction),
             _ => None,
         };
         let is_empty = |asker: &Introduction, one: &Machine| {
@@ -135,7 +133,7 @@ impl World {
         heard
             .late_empty
             .extend(late_empty.map(|asker| (asker.address.clone(), local)));
-        if let Message::Node(NodeMessage::Statement(statement)) = message
+        if let PeerMessage::Node(NodeMessage::Statement(statement)) = message
             && statement.account.condition == Condition::Damaged
             && let Occasion::Introduces { introduction, .. } | Occasion::AsksToJoin(introduction) =
                 &statement.occasion
@@ -143,14 +141,14 @@ impl World {
             heard.damaged_callers.insert(introduction.address.clone(), local);
         }
         match message {
-            Message::Node(NodeMessage::Original { copy, .. }) => {
+            PeerMessage::Node(NodeMessage::Original { copy, .. }) => {
                 // Members that have just started can welcome a copy before its original answers. They then decide between the two.
                 heard.is_known_copy |= heard.incarnation == Some(*copy) && !node.mode().votes;
             }
-            Message::Node(NodeMessage::Copy(copy)) if node.mode().votes => {
+            PeerMessage::Node(NodeMessage::Copy(copy)) if node.mode().votes => {
                 heard.copies.entry(copy.address.clone()).or_default();
             }
-            Message::Node(NodeMessage::Statement(statement)) => match &statement.occasion {
+            PeerMessage::Node(NodeMessage::Statement(statement)) => match &statement.occasion {
                 Occasion::Announces(caller) if node.raft().is_none() => {
                     heard
                         .callers
@@ -166,7 +164,7 @@ impl World {
                 }
                 _ => {}
             },
-            Message::Peer(PeerMessage::Raft(message)) if provenance == Provenance::RolledBack => {
+            PeerMessage::Raft(message) if provenance == Provenance::RolledBack => {
                 heard.has_heard_a_leader |= matches!(
                     message.body,
                     RaftBody::Append { .. } | RaftBody::Heartbeat { .. } | RaftBody::SnapshotPart { .. }
@@ -185,7 +183,7 @@ impl World {
     }
 
     /// Checks a message that a process sends.
-    pub(super) fn check_sent(&mut self, (from, to): (usize, usize), message: &Message) {
+    pub(super) fn check_sent(&mut self, (from, to): (usize, usize), message: &PeerMessage) {
         let is_to_a_copy = self.machines[to].provenance == Provenance::Copy;
         let receiver = is_to_a_copy.then(|| self.machines[to].address.clone());
         let Some(heard) = self.machines[from]
@@ -196,19 +194,19 @@ impl World {
             return;
         };
         let what = match message {
-            Message::Node(NodeMessage::Statement(statement)) => {
+            PeerMessage::Node(NodeMessage::Statement(statement)) => {
                 if let Occasion::Announces(presence) = &statement.occasion {
                     heard.incarnation = Some(presence.incarnation);
                 }
                 return;
             }
-            Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)))
+            PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))
                 if reply.membership_status == MembershipStatus::Welcome
                     && receiver.is_some_and(|address| heard.copies.get(&address) > Some(&1)) =>
             {
                 "welcomes a copy that has run beside its original"
             }
-            Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)))
+            PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))
                 if reply.membership_status == MembershipStatus::Removed && self.script.is_none() =>
             {
                 return self
@@ -216,7 +214,7 @@ impl World {
                     .at(from)
                     .tells_removed(from, raftkv_raft::NodeId(reply.to.0));
             }
-            Message::Peer(PeerMessage::Raft(message)) if heard.is_reply_after_the_loss(&message.body) => {
+            PeerMessage::Raft(message) if heard.is_reply_after_the_loss(&message.body) => {
                 "keeps its identity with an older directory, although its leader has shown the loss"
             }
             _ => return,

@@ -172,7 +172,8 @@ impl World {
             memory_defaults: plan.store.memory_defaults(),
             history_defaults: plan.store.history_defaults(),
             urls,
-            ..node_config(plan, &self.machines, slot).into()
+            lowest_serving_version: self.upgrades.lowest_serving(slot),
+            ..node_config(plan, &self.machines, slot)
         };
         let seed = seed_of(plan.seed, Stream::Node, (slot as u64) << 32 | u64::from(life));
         let machine = &mut self.machines[slot];
@@ -193,8 +194,9 @@ impl World {
         match Replica::new(start) {
             Ok(mut node) => {
                 // Each machine's wall clock is correct at the start of its process, and then drifts with its
-                // own clock. A script can do without.
-                if self.script.as_ref().is_none_or(|script| script.has_wall_clocks) {
+                // own clock. A script can do without, and so must a node that writes cluster version 1.
+                let has_clock = self.script.as_ref().is_none_or(|script| script.has_wall_clocks);
+                if has_clock && !self.upgrades.writes_version_1(slot) {
                     let origin_us = WORLD_BEGINS_US + self.now - local.0;
                     node.handle(local, Input::WallClock { origin_us });
                 }

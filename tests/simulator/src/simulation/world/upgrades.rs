@@ -1,17 +1,21 @@
 //! Mixed builds: an operator upgrades and downgrades machines, and tries to raise the cluster version (I28).
 //!
-//! An old build is this one with other messages about versions: a build of version 1 has none, and a later one
-//! reports its own version. It could not decode data of a higher version, so it is a violation if it has to.
+//! All three builds are today's code:
+//!
+//! | build | serves at | reports as its highest version |
+//! |---|---|---|
+//! | old | any version | the old one. It could not decode data of a higher version, so it is a violation if it has to |
+//! | previous, like 0.8.0 | any version | the highest one |
+//! | present | the lowest serving version, to which it raises the cluster (R173) | the highest one |
+//!
+//! The present build refuses the old one, so the two never run at the same time.
 
 use fastrand::Rng;
 use raftkv_core::data_directory::identity;
 use raftkv_core::internal::Output;
 use raftkv_core::membership::{Membership, cluster_version_in};
 use raftkv_core::replica::Restored;
-use raftkv_protocol::internal::Message;
-use raftkv_protocol::{
-    CLUSTER_VERSIONS, ClusterVersion, MembershipMessage, PeerMessage, Request, VersionMessage,
-};
+use raftkv_protocol::{ClusterVersion, MembershipMessage, PeerMessage, Request, VersionMessage};
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};
 
@@ -32,8 +36,10 @@ pub(super) struct Upgrades {
     rng: Rng,
     /// The highest cluster version of each machine's build.
     pub(super) highest: Vec<ClusterVersion>,
+    /// Whether each machine has the present build from its next start on.
+    pub(super) is_present: Vec<bool>,
     /// The highest cluster version of the old build.
-    old: ClusterVersion,
+    pub(super) old: ClusterVersion,
     /// The operator does not go back after the first attempt to raise the version.
     has_tried_to_raise: bool,
 }
@@ -41,9 +47,10 @@ pub(super) struct Upgrades {
 impl Upgrades {
     pub(super) fn new(plan: &Plan) -> Upgrades {
         let mut rng = stream(plan.seed, Stream::Upgrades, 1);
-        let drawn = stream(plan.seed, Stream::Upgrades, 2).u8(1..ClusterVersion::HIGHEST.0);
+        let drawn = stream(plan.seed, Stream::Upgrades, 2).u8(2..ClusterVersion::HIGHEST.0);
         let old = ClusterVersion(plan.old_version.unwrap_or(drawn));
-        let build = |_| match plan.upgrade_pause_us > 0 && rng.bool() {
+        // The founder cannot play an old build, so the second machine always does.
+        let build = |slot| match plan.upgrade_pause_us > 0 && (rng.bool() || slot == 1) {
             true => old,
             false => ClusterVersion::HIGHEST,
         };
@@ -51,27 +58,30 @@ impl Upgrades {
         highest.resize(plan.nodes.max(MOST_MACHINES), ClusterVersion::HIGHEST);
         Upgrades {
             rng,
+            is_present: vec![plan.upgrade_pause_us == 0; highest.len()],
             highest,
             old,
             has_tried_to_raise: false,
         }
     }
 
-    /// Returns whether the build of a machine can send and receive this message.
-    pub(super) fn understands(&self, slot: usize, message: &Message) -> bool {
-        let is_of_version_1 = |message: &PeerMessage| message.features() & CLUSTER_VERSIONS == 0;
-        match message {
-            _ if self.highest[slot] > ClusterVersion::V1 => true,
-            Message::Peer(message) => is_of_version_1(message),
-            Message::Node(message) => message.to_released().as_ref().is_some_and(is_of_version_1),
+    /// The lowest cluster version at which the build of a machine serves.
+    pub(super) fn lowest_serving(&self, slot: usize) -> ClusterVersion {
+        match self.is_present[slot] {
+            true => ClusterVersion::LOWEST_SERVING,
+            false => ClusterVersion::V1,
         }
     }
 
+    pub(super) fn writes_version_1(&self, slot: usize) -> bool {
+        !self.is_present[slot] && self.old == ClusterVersion::V1
+    }
+
     /// Makes a message report at most the version of its sender's build. A relayed report keeps its lower one.
-    pub(super) fn sign(&self, slot: usize, message: &mut Message) {
-        if let Message::Peer(PeerMessage::Membership(MembershipMessage::Version(
+    pub(super) fn sign(&self, slot: usize, message: &mut PeerMessage) {
+        if let PeerMessage::Membership(MembershipMessage::Version(
             VersionMessage::Reply { highest, .. } | VersionMessage::NewNode { highest, .. },
-        ))) = message
+        )) = message
         {
             *highest = self.highest[slot].min(*highest);
         }
@@ -92,7 +102,9 @@ impl World {
         let plan = &self.scenario.plan;
         if plan.upgrade_pause_us > 0 {
             let at = self.now + 1 + exponential(&mut self.upgrades.rng, plan.upgrade_pause_us);
-            self.queue.push(at.min(plan.length_us), Happening::Upgrade);
+            let full = plan.full_upgrade_at_us.filter(|full| *full > self.now);
+            self.queue
+                .push(at.min(full.unwrap_or(plan.length_us)), Happening::Upgrade);
         }
     }
 
@@ -100,9 +112,17 @@ impl World {
     pub(super) fn upgrade_step(&mut self) {
         if self.now >= self.scenario.plan.length_us {
             // A cluster that waits for an old build to join could not come to rest.
-            return self.upgrades.highest.fill(ClusterVersion::HIGHEST);
+            self.upgrades.highest.fill(ClusterVersion::HIGHEST);
+            // Nor could a present build that follows a leader of the previous one.
+            if self.upgrades.is_present.contains(&true) {
+                self.upgrade_all();
+            }
+            return;
         }
         self.arrange_upgrade();
+        if self.scenario.plan.full_upgrade_at_us == Some(self.now) {
+            return self.upgrade_all();
+        }
         let slot = self.upgrades.rng.usize(..self.scenario.plan.nodes);
         let machine = &self.machines[slot];
         let Some(process) = machine
@@ -118,6 +138,7 @@ impl World {
                 .info()
                 .cluster_version
                 .is_some_and(|version| version <= self.upgrades.old);
+        let has_old_build = self.upgrades.highest.contains(&self.upgrades.old);
         if self.upgrades.is_old(slot) {
             self.upgrades.highest[slot] = ClusterVersion::HIGHEST;
             self.kill(slot, Remains::PageCache, REPLACE_US);
@@ -125,10 +146,29 @@ impl World {
             mark("upgrades: a member went back to the old build");
             self.upgrades.highest[slot] = self.upgrades.old;
             self.kill(slot, Remains::PageCache, REPLACE_US);
+        } else if !has_old_build && !self.upgrades.is_present[slot] {
+            self.upgrade_to_present(slot);
         } else {
             self.upgrades.has_tried_to_raise = true;
             let waiting = Waiting::Operator(self.next_operation_id());
             self.hand(slot, waiting, Request::RaiseClusterVersion, PATIENCE_US);
+        }
+    }
+
+    fn upgrade_all(&mut self) {
+        (0..self.upgrades.is_present.len()).for_each(|slot| self.upgrade_to_present(slot));
+    }
+
+    fn upgrade_to_present(&mut self, slot: usize) {
+        self.upgrades.use_new_build(slot);
+        let was_present = std::mem::replace(&mut self.upgrades.is_present[slot], true);
+        if !was_present
+            && self
+                .machines
+                .get(slot)
+                .is_some_and(|machine| machine.process.is_some())
+        {
+            self.kill(slot, Remains::PageCache, REPLACE_US);
         }
     }
 
@@ -145,8 +185,7 @@ impl World {
                 membership,
                 bootstrap,
                 ..
-            } if self.upgrades.highest[slot] > ClusterVersion::V1
-                && self.upgrades.highest[slot] < cluster_version_in(&bootstrap.payload)
+            } if self.upgrades.highest[slot] < cluster_version_in(&bootstrap.payload)
                 && membership
                     .members
                     .iter()
@@ -176,6 +215,26 @@ impl World {
                 );
             }
             _ => {}
+        }
+    }
+
+    /// Checks that the present build serves no client at an old cluster version (R173).
+    pub(super) fn check_version_of_service(&mut self, slot: usize) {
+        let Some(node) = self.machines[slot]
+            .node()
+            .filter(|_| self.upgrades.is_present[slot])
+        else {
+            return;
+        };
+        let version = node.store().map(|store| store.cluster_version());
+        if let Some(version) = version.filter(|version| *version < node.settings().lowest_serving_version)
+            && node.gate().admits_clients()
+        {
+            self.observer.violate(
+                "I28",
+                Some(slot),
+                format!("serves clients at cluster version {version}"),
+            );
         }
     }
 

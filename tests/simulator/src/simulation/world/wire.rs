@@ -1,10 +1,9 @@
 //! Messages as bytes, in the frames and encodings of the real protocol, for runs that enable this; and
-//! messages as words, for the trace.
+//! messages as numbers, for the trace.
 
 use bytes::{Bytes, BytesMut};
 use fastrand::Rng;
-use raftkv_protocol::internal::Message;
-use raftkv_protocol::{FrameDecoder, KNOWN_FEATURES, MembershipMessage, PeerMessage, Response};
+use raftkv_protocol::{FrameDecoder, MembershipMessage, PeerMessage, Response, decode_peer, encode_peer};
 
 use super::World;
 
@@ -13,9 +12,9 @@ const MAX_FRAME_BYTES: usize = 16 << 20;
 
 impl World {
     /// Encodes and decodes a message that arrives undamaged.
-    pub(super) fn over_the_wire(&mut self, from: usize, message: &Message) -> Option<Message> {
+    pub(super) fn over_the_wire(&mut self, from: usize, message: &PeerMessage) -> Option<PeerMessage> {
         let mut frame = encoded(message);
-        let decoded = take_frame(&mut frame).and_then(|body| Message::decode(body).ok());
+        let decoded = take_frame(&mut frame).and_then(|body| decode_peer(body).ok());
         if decoded.as_ref() != Some(message) {
             let what = format!("{message:?} comes over the wire as {decoded:?}");
             self.observer.violate("I11", Some(from), what);
@@ -24,13 +23,13 @@ impl World {
     }
 
     /// Encodes a message, flips a bit, and decodes it. The checksum of the frame must reject it.
-    pub(super) fn over_a_bad_wire(&mut self, from: usize, message: &Message) -> Option<Message> {
+    pub(super) fn over_a_bad_wire(&mut self, from: usize, message: &PeerMessage) -> Option<PeerMessage> {
         let mut frame = encoded(message);
         flip_bit(&mut frame, &mut self.machines[from].rng);
         if let Some(body) = take_frame(&mut frame) {
             let what = format!(
                 "a damaged frame was accepted: {message:?} as {:?}",
-                Message::decode(body)
+                decode_peer(body)
             );
             self.observer.violate("I11", Some(from), what);
         }
@@ -38,9 +37,9 @@ impl World {
     }
 }
 
-fn encoded(message: &Message) -> BytesMut {
+fn encoded(message: &PeerMessage) -> BytesMut {
     let mut frame = BytesMut::new();
-    message.encode(&mut frame, KNOWN_FEATURES);
+    encode_peer(&mut frame, message);
     frame
 }
 
@@ -56,24 +55,14 @@ fn flip_bit(frame: &mut BytesMut, rng: &mut Rng) {
     frame[at] ^= 1 << rng.u8(..8);
 }
 
-/// Returns the text of a message in the trace.
-pub(super) fn describe(message: &Message) -> String {
-    match message {
-        Message::Peer(message) => format!("{message:?}"),
-        Message::Node(message) => format!("{message:?}"),
-    }
-}
-
 /// Returns two words that distinguish messages in the hash of the trace.
-pub(super) fn fingerprint(message: &Message) -> [u64; 2] {
+pub(super) fn fingerprint(message: &PeerMessage) -> [u64; 2] {
     use raftkv_protocol::RaftBody as Body;
-    let Message::Peer(message) = message else {
-        return [18, 0];
-    };
     match message {
         PeerMessage::Introduce(introduction) => [1, introduction.identity.0],
         PeerMessage::Bootstrap(bootstrap) => [2, bootstrap.to.0],
         PeerMessage::Membership(membership) => [18, membership_word(membership)],
+        PeerMessage::Node(_) => [18, 0],
         PeerMessage::Raft(raft) => {
             let (kind, word) = match &raft.body {
                 Body::PreVoteRequest { campaign_term, last } => (3, campaign_term << 32 | last.index),

@@ -7,7 +7,7 @@ use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::internal::{Handled, Input, ReadOptions};
 use raftkv_core::log::LogDamage;
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Hop, NodeConfig, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, ScrubConfig, Token};
 use raftkv_core::store::StoreConfig;
 use raftkv_core::store::history::HistoryLimits;
 use raftkv_protocol::internal::Message;
@@ -34,7 +34,7 @@ pub(crate) trait Moves: Sized {
     }
 
     /// A ready cluster of nodes with these settings.
-    fn ready_with(configs: Vec<NodeConfig>, seed: u64) -> Cluster {
+    fn ready_with(configs: Vec<ReplicaSettings>, seed: u64) -> Cluster {
         let machines = 0..configs.len();
         let mut cluster = Cluster::new(configs, seed);
         machines.for_each(|machine| cluster.start(machine));
@@ -44,7 +44,7 @@ pub(crate) trait Moves: Sized {
 
     /// Delivers a peer message as if another node had sent it.
     fn inject(&mut self, to: usize, message: PeerMessage) {
-        self.cluster().tell(to, Message::from_released(message).into());
+        self.cluster().tell(to, Input::Peer(message));
     }
 
     /// Asks the node to shut down.
@@ -169,39 +169,23 @@ pub(crate) fn address(number: usize) -> Address {
 }
 
 /// Settings of node `number` with `listed` as its peers.
-pub(crate) fn config(number: usize, listed: &[usize]) -> NodeConfig {
-    NodeConfig {
-        introduction: Introduction {
-            name: name(number),
-            identity: NodeId(100 + number as u64),
-            address: address(number),
-            http: None,
-            peers: listed
-                .iter()
-                .map(|number| (name(*number), address(*number)))
-                .collect(),
-            heard: Vec::new(),
-            formed: None,
-        },
-        join: None,
-        raft: raft::Config::default(),
-        limits: Limits::default(),
-        max_pending_requests: 100,
-        page_readers: 4,
-        leader_wait: Duration::from_secs(1),
-        store: StoreConfig::default(),
-        retention: RetentionConfig::default(),
-        scrub: ScrubConfig {
-            interval: None,
-            ..ScrubConfig::default()
-        },
-        version: "test".to_owned(),
-    }
+pub(crate) fn config(number: usize, listed: &[usize]) -> ReplicaSettings {
+    let mut settings = ReplicaSettings::new(Introduction {
+        name: name(number),
+        identity: NodeId(100 + number as u64),
+        address: address(number),
+        http: None,
+        peers: Vec::from_iter(listed.iter().map(|number| (name(*number), address(*number)))),
+        heard: Vec::new(),
+        formed: None,
+    });
+    settings.scrub.interval = None;
+    settings
 }
 
 /// Tiny limits: nearly every batch fills a memtable, and memory keeps nothing that is flushed.
-pub(crate) fn tiny(number: usize) -> NodeConfig {
-    NodeConfig {
+pub(crate) fn tiny(number: usize) -> ReplicaSettings {
+    ReplicaSettings {
         store: StoreConfig {
             memtables_bytes: 1600,
             cache_bytes: 1000,
@@ -223,7 +207,7 @@ pub(crate) fn tiny(number: usize) -> NodeConfig {
 }
 
 /// The usual settings of three nodes.
-pub(crate) fn usual() -> Vec<NodeConfig> {
+pub(crate) fn usual() -> Vec<ReplicaSettings> {
     (1..=3).map(|number| config(number, &[1, 2, 3])).collect()
 }
 
@@ -231,7 +215,7 @@ pub(crate) fn usual() -> Vec<NodeConfig> {
 pub(crate) const NEW_YEAR_US: u64 = 1_767_225_600_000_000;
 
 /// A cluster whose machines know the wall-clock time from the start.
-pub(crate) fn timed(configs: Vec<NodeConfig>) -> Cluster {
+pub(crate) fn timed(configs: Vec<ReplicaSettings>) -> Cluster {
     let mut cluster = Cluster::new(configs, 5);
     for machine in 0..3 {
         start_with_wall_clock(&mut cluster, machine);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::replica::NodeConfig;
+use raftkv_core::replica::ReplicaSettings;
 use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{
     Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response, RosterAnswer,
@@ -12,16 +12,16 @@ use raftkv_protocol::{
 use super::{Cluster, address, code, config, is_ready, name};
 
 /// Settings of a node that sends join requests to `at`.
-pub(crate) fn joiner(number: usize, at: usize) -> NodeConfig {
-    NodeConfig {
-        join: Some(address(at)),
+pub(crate) fn joiner(number: usize, at: usize) -> ReplicaSettings {
+    ReplicaSettings {
+        join: vec![address(at)],
         ..config(number, &[])
     }
 }
 
 /// Three ready members, and machines for `later` nodes that are off.
-pub(crate) fn three_and(later: Vec<NodeConfig>, seed: u64) -> Cluster {
-    let mut configs: Vec<NodeConfig> = (1..=3).map(|number| config(number, &[1, 2, 3])).collect();
+pub(crate) fn three_and(later: Vec<ReplicaSettings>, seed: u64) -> Cluster {
+    let mut configs: Vec<ReplicaSettings> = (1..=3).map(|number| config(number, &[1, 2, 3])).collect();
     configs.extend(later);
     let mut cluster = Cluster::new(configs, seed);
     (0..3).for_each(|machine| cluster.start(machine));

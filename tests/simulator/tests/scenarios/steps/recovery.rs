@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_core::internal::RemainingFiles;
-use raftkv_core::replica::{DamagedFiles, DataLoss, NodeConfig};
+use raftkv_core::replica::{DamagedFiles, DataLoss, ReplicaSettings};
 
 use super::{Cluster, address, config, kill_each, name, start_each, wait_for};
 
@@ -27,7 +27,7 @@ pub(crate) fn site_with(size: usize, spares: usize, seed: u64, has_wall_clocks: 
 
 /// Gives a machine other peers; it keeps its name and its identity.
 pub(crate) fn list(cluster: &mut Cluster, machine: usize, listed: &[usize]) {
-    let mut flags: NodeConfig = cluster.settings(machine).clone();
+    let mut flags: ReplicaSettings = cluster.settings(machine).clone();
     flags.introduction.peers = config(1, listed).introduction.peers;
     cluster.reconfigure(machine, flags);
 }
@@ -64,7 +64,7 @@ pub(crate) fn wait_beside(cluster: &mut Cluster, machine: usize, remains: Remain
         DamagedFiles::InPlace,
         others.filter(|at| *at != address(machine + 1)).collect(),
     );
-    raftkv_core::internal::access::set_remains(&mut loss, remains);
+    loss.remains = Some(remains);
     cluster.wipe(machine);
     cluster.start_with(machine, |start| start.found.loss = Some(loss));
 }
@@ -78,7 +78,7 @@ pub(crate) fn site(size: usize, spares: usize, seed: u64) -> Cluster {
 pub(crate) fn join_through(cluster: &mut Cluster, machine: usize, other: usize) {
     list(cluster, machine, &[]);
     let mut flags = cluster.settings(machine).clone();
-    flags.join = Some(address(other + 1));
+    flags.join = vec![address(other + 1)];
     cluster.reconfigure(machine, flags);
 }
 
@@ -88,7 +88,7 @@ pub(crate) fn give_names(cluster: &mut Cluster, machines: [usize; 3]) {
     for (machine, (own, _)) in machines.into_iter().zip(&places) {
         let mut flags = cluster.settings(machine).clone();
         (flags.introduction.name, flags.introduction.peers) = (own.clone(), places.to_vec());
-        flags.join = None;
+        flags.join.clear();
         cluster.reconfigure(machine, flags);
     }
 }

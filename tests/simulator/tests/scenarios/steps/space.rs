@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_core::internal::Input;
-use raftkv_core::replica::NodeConfig;
+use raftkv_core::replica::ReplicaSettings;
 use raftkv_protocol::{Command, Keys, Op, Previous, Revision, Txn};
 
 use super::{Cluster, delete, put, roles, tiny, why_not_ready, write_request};
@@ -15,7 +15,7 @@ pub(crate) const RESERVE: u64 = 40_000;
 const VALUE_BYTES: usize = 10_000;
 
 /// Three nodes with `keys` large values, which are flushed.
-pub(crate) fn filled(keys: usize, change: impl Fn(&mut NodeConfig)) -> Cluster {
+pub(crate) fn filled(keys: usize, change: impl Fn(&mut ReplicaSettings)) -> Cluster {
     let config = |number| {
         let mut config = tiny(number);
         config.retention.history.max_events = 1 << 30;

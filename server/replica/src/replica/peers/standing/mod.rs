@@ -90,7 +90,7 @@ pub(super) fn send(to: &Address, message: PeerMessage, out: &mut Outbox) {
     out.push(Output::Send { to, message });
 }
 
-/// Sends a message about versions. The connection drops it if the receiver does not know them.
+/// Sends a message about versions.
 pub(crate) fn send_version(to: &Address, message: VersionMessage, out: &mut Outbox) {
     let message = MembershipMessage::Version(message);
     send(to, PeerMessage::Membership(message), out);

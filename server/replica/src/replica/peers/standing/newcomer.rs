@@ -63,7 +63,7 @@ impl Newcomer {
         }
         Newcomer {
             peers: others(&ours).cloned().collect(),
-            join: Some(settings.join_addresses().collect()).filter(|_| settings.join.is_some()),
+            join: Some(settings.join.clone()).filter(|members| !members.is_empty()),
             removed_from: None,
             statements,
             listening_until: now.after(settings.founding_wait),
@@ -122,7 +122,9 @@ impl Newcomer {
         }
         match self.statements.hear(now, input)? {
             Input::Peer(PeerMessage::Introduce(theirs)) => self.meet(now, &theirs, out),
-            Input::Message(NodeMessage::Restored { introduction, .. }) => self.meet(now, &introduction, out),
+            Input::Peer(PeerMessage::Node(NodeMessage::Restored { introduction, .. })) => {
+                self.meet(now, &introduction, out)
+            }
             Input::Peer(PeerMessage::Bootstrap(bootstrap)) => {
                 match Bootstrapped::accept(&bootstrap, &self.ours) {
                     Some(bootstrapped) => return self.rejoining.restart.is_none().then_some(bootstrapped),
@@ -147,7 +149,7 @@ impl Newcomer {
                 _ => mark("membership message to an unformed node dropped"),
             },
             Input::Peer(PeerMessage::Raft(_)) => mark("consensus message to an unformed node dropped"),
-            Input::Message(NodeMessage::Rejoin(message)) => {
+            Input::Peer(PeerMessage::Node(NodeMessage::Rejoin(message))) => {
                 self.rejoining.answered(now, &message, self.ours.identity)
             }
             // The others are results of an earlier process, or concern a state or a member. A newcomer has neither.
@@ -264,8 +266,13 @@ impl Newcomer {
             return None;
         };
         let others = members.iter().filter(|one| one.identity != self.ours.identity);
-        let versions = others.map(|member| self.statements.highest_version(member.identity));
-        let version = versions.fold(ClusterVersion::HIGHEST, Ord::min);
+        let mut version = ClusterVersion::HIGHEST;
+        for member in others {
+            // The report is repeated before each introduction.
+            let highest = self.statements.highest_version(member.identity);
+            planted!("founded_without_a_report" => let highest = highest.or(Some(ClusterVersion::V1)));
+            version = version.min(highest?);
+        }
         planted!("founded_above_a_founder" => let version = ClusterVersion::HIGHEST);
         Some(Bootstrapped::new(ClusterId(rng.u64(1..)), members, version))
     }
@@ -304,7 +311,7 @@ impl Newcomer {
         let statement = Box::new(Statement {
             occasion: Occasion::AsksToJoin(introduction),
             account: Account::of_damaged_files(remains.membership.cluster, remains.last),
-            has_older_form: true,
+            padding: true,
         });
         out.send(to, NodeMessage::Statement(statement));
     }

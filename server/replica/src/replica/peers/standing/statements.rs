@@ -3,9 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftkv_protocol::internal::{
-    Account, Condition, FenceCause, Message, NodeMessage, Occasion, Residence, Restore,
-};
+use raftkv_protocol::internal::{Account, Condition, FenceCause, NodeMessage, Occasion, Residence, Restore};
 use raftkv_protocol::{
     Address, ClusterId, ClusterVersion, FormedIn, Introduction, Member, MembershipMessage, NodeId, NodeName,
     PeerMessage, RejoinMessage, VersionMessage,
@@ -50,7 +48,7 @@ pub(super) struct Said {
     pub(super) name: NodeName,
     /// The cluster of the log on which it runs.
     pub(super) cluster: Option<ClusterId>,
-    /// `None`: it has no files, or runs a release up to 0.5.
+    /// `None`: it has no files.
     pub(super) account: Option<Account>,
     at: Time,
     /// An announcement keeps the last introduction of its sender.
@@ -129,12 +127,14 @@ fn statement_in(input: &Input, now: Time) -> Option<(&Address, Said)> {
     };
     let (node, restore, asks_to_join) = match input {
         Input::Peer(PeerMessage::Introduce(node)) => (node, None, false),
-        Input::Message(Restored {
+        Input::Peer(PeerMessage::Node(Restored {
             introduction,
             restore,
-        }) => (&**introduction, Some(restore.clone()), false),
+        })) => (&**introduction, Some(restore.clone()), false),
         Input::Peer(PeerMessage::Membership(JoinRequest(request))) => (&request.introduction, None, true),
-        Input::Message(Rejoin(RejoinMessage::Request { introduction, .. })) => (&**introduction, None, true),
+        Input::Peer(PeerMessage::Node(Rejoin(RejoinMessage::Request { introduction, .. }))) => {
+            (&**introduction, None, true)
+        }
         Input::Peer(PeerMessage::Membership(Present(one))) => {
             let said = said(one.identity, &one.name, Some(one.cluster), None);
             return Some((&one.address, said));
@@ -158,15 +158,15 @@ impl Statements {
     /// that cannot be recorded now, so it counts as lost.
     pub(crate) fn hear(&mut self, now: Time, input: Input) -> Option<Input> {
         let (input, account, predecessors) = match input {
-            Input::Message(NodeMessage::Statement(mut statement)) => {
+            Input::Peer(PeerMessage::Node(NodeMessage::Statement(mut statement))) => {
                 let predecessors = match &mut statement.occasion {
                     Occasion::Introduces { predecessors, .. } => std::mem::take(predecessors),
                     Occasion::Announces(_) | Occasion::AsksToJoin(_) => Vec::new(),
                 };
-                let input = Message::from(statement.occasion).into();
+                let input = Input::Peer(statement.occasion.into());
                 (input, Some(statement.account), predecessors)
             }
-            Input::Message(_) | Input::Peer(PeerMessage::Introduce(_) | PeerMessage::Membership(_)) => {
+            Input::Peer(PeerMessage::Node(_) | PeerMessage::Introduce(_) | PeerMessage::Membership(_)) => {
                 (input, None, Vec::new())
             }
             input => return Some(input),
@@ -206,11 +206,9 @@ impl Statements {
         }
     }
 
-    /// The highest cluster version that a newcomer is known to apply. The first releases report none, so a lost report can
-    /// only lower the version of a new cluster, or delay an admission.
-    pub(crate) fn highest_version(&self, identity: NodeId) -> ClusterVersion {
-        let reported = self.versions.get(&identity).map(|(highest, _)| *highest);
-        reported.map_or(ClusterVersion::V1, |highest| highest.max(ClusterVersion::V1))
+    /// The highest cluster version that a newcomer can apply; `None`: its report has not arrived.
+    pub(crate) fn highest_version(&self, identity: NodeId) -> Option<ClusterVersion> {
+        self.versions.get(&identity).map(|(highest, _)| *highest)
     }
 
     /// The row of an address; `None`: there are too many.
@@ -233,12 +231,6 @@ impl Statements {
     /// The account of a member, if it speaks from its address.
     pub(crate) fn account(&self, now: Time, of: &Member) -> Option<&Account> {
         self.of_member(now, of)?.account.as_ref()
-    }
-
-    /// Returns whether a member is known to run a release up to 0.5: it has a log, but gives no account.
-    pub(crate) fn is_older_release(&self, now: Time, member: &Member) -> bool {
-        let said = self.of_member(now, member);
-        said.is_some_and(|said| said.cluster.is_some() && said.account.is_none())
     }
 
     fn of_member(&self, now: Time, member: &Member) -> Option<&Said> {

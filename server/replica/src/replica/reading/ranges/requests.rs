@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use raftkv_protocol::archive::ChangesRequest;
 use raftkv_protocol::{Consistency, ErrorCode, Failure, HistoryRequest, RangeRequest, Revision};
 use raftkv_raft::Time;
 use raftkv_raft::simulation::{buggify, mark};
 
 use super::{MAX_RANGE_READS, Ranges};
 use crate::client::ClientKey;
-use crate::replica::reading::archiving::AskedChanges;
 use crate::replica::reading::consistency::ReadConsistency;
 use crate::replica::reading::history_read::HistoryRead;
 use crate::replica::reading::page_read::{PageRead, check_epoch};
@@ -21,7 +21,7 @@ use crate::replica::shared::outbox::{Outbox, Ticket};
 pub(in crate::replica) enum AskedPage {
     Range(RangeRequest, ClientKey),
     History(Box<HistoryRequest>, ClientKey),
-    Archive(AskedChanges, ClientKey),
+    Archive(ChangesRequest, ClientKey),
 }
 
 impl Ranges {

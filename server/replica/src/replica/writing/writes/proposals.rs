@@ -1,7 +1,7 @@
 //! The log entries for a batch of writes.
 
 use bytes::{Bytes, BytesMut};
-use raftkv_protocol::{Author, ClusterVersion};
+use raftkv_protocol::Author;
 use raftkv_raft::{EntryKind, Proposal, Stamp};
 
 use super::WaitingWrite;
@@ -31,17 +31,12 @@ pub(super) fn of_writes(batch: &[WaitingWrite], stamp: Stamp) -> Vec<Proposal> {
 }
 
 /// Creates the entry that precedes a batch and names its authors; `None` if there are none.
-pub(super) fn of_authors(batch: &[WaitingWrite], stamp: Stamp, version: ClusterVersion) -> Option<Proposal> {
+pub(super) fn of_authors(batch: &[WaitingWrite], stamp: Stamp) -> Option<Proposal> {
     let authors = batch.iter().map(|write| write.command.author().map(Author::name));
     let is_named = authors.clone().any(|author| author.is_some());
-    is_named.then(|| {
-        let (kind, payload) = match version {
-            ClusterVersion::V1 => (EntryKind::Noop, BatchAuthors::payload(authors)),
-            _ => (
-                EntryKind::Command,
-                BatchAuthors::command(authors).encoded().clone(),
-            ),
-        };
-        Proposal { kind, stamp, payload }
+    is_named.then(|| Proposal {
+        kind: EntryKind::Command,
+        stamp,
+        payload: BatchAuthors::command(authors).encoded().clone(),
     })
 }

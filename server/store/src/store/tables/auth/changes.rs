@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
     AuthCommand, AuthError, AuthImport, MAX_AUTH_NAME_BYTES, Owner, Password, Permission, PermissionKind,
     ROOT, SigningKey, StoredToken,
@@ -121,16 +120,14 @@ impl Draft<'_> {
                 .state
                 .limits_without(scope)
                 .map(|limits| self.put_limits(limits)),
-            other => match ExtensionCommand::of(other) {
-                Some(ExtensionCommand::ExpectArchive(expects)) => {
-                    if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
-                        let Row { key, value } = self.state.archive_row();
-                        self.rows.insert(key, value);
-                    }
-                    Ok(())
+            &AuthCommand::ExpectArchive(expects) => {
+                if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
+                    let Row { key, value } = self.state.archive_row();
+                    self.rows.insert(key, value);
                 }
-                Some(ExtensionCommand::Forget(_)) | None => unreachable!("the command is not for this table"),
-            },
+                Ok(())
+            }
+            AuthCommand::Forget(_) => unreachable!("the command is not for this table"),
         }
     }
 

@@ -4,7 +4,6 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{
     Command, ErrorCode, Failure, Guard, Hold, KeySpan, LeaseId, Owner, Replay, split_guard,
@@ -170,7 +169,7 @@ fn has_only_keys_in(table: &Leases, id: LeaseId, lists: &[&[KeySpan]]) -> bool {
 /// Returns false for the leader's own commands.
 fn needs_guard(command: &Command<'_>) -> bool {
     if let Command::Auth(change) = command {
-        return !ExtensionCommand::of(change).is_some_and(|extension| extension.is_of_the_leader());
+        return !change.is_of_the_leader();
     }
     !matches!(
         command,

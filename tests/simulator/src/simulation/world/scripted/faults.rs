@@ -99,11 +99,25 @@ impl Cluster {
         self.world.scenario.plan.disk.sync_us = micros(time);
     }
 
-    /// Lets exactly these machines exchange only the messages of the first release.
+    /// Lets exactly these machines report cluster version 1 as their highest. From their next start on, all machines serve at
+    /// any version.
     pub fn set_old_builds(&mut self, machines: &[usize]) {
+        self.set_builds_of(ClusterVersion::V1, machines);
+    }
+
+    /// Gives a machine the present build from its next start on.
+    pub fn set_present_build(&mut self, machine: usize) {
+        self.world.upgrades.use_new_build(machine);
+        self.world.upgrades.is_present[machine] = true;
+    }
+
+    /// Like [`Cluster::set_old_builds`], for any old version.
+    pub fn set_builds_of(&mut self, version: ClusterVersion, machines: &[usize]) {
+        self.world.upgrades.old = version;
+        self.world.upgrades.is_present.fill(false);
         for (machine, highest) in self.world.upgrades.highest.iter_mut().enumerate() {
             *highest = if machines.contains(&machine) {
-                ClusterVersion::V1
+                version
             } else {
                 ClusterVersion::HIGHEST
             };

@@ -1,12 +1,13 @@
 //! What a script sees of the world, and what it holds back.
 
+use raftkv_protocol::PeerMessage;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::internal::{Input, Output, Restart};
 use raftkv_core::replica::{ForwardOutcome, HistoryDefaults, LogEvent, Token};
-use raftkv_protocol::internal::{Message, NodeMessage, Occasion};
+use raftkv_protocol::internal::{NodeMessage, Occasion};
 use raftkv_protocol::{Presence, Response};
 use raftkv_raft::{Index, Time};
 
@@ -54,10 +55,10 @@ pub struct Script {
     /// Selects further outputs that stay unanswered.
     pub withholds: Option<fn(&Output) -> bool>,
     /// Selects the messages that every link loses.
-    pub loses: Option<fn(&Message) -> bool>,
+    pub loses: Option<fn(&PeerMessage) -> bool>,
     pub(super) machines: Vec<Controls>,
     /// The last messages: their time, sender and receiver.
-    pub(super) recent: VecDeque<(Micros, usize, usize, Message)>,
+    pub(super) recent: VecDeque<(Micros, usize, usize, PeerMessage)>,
 }
 
 /// What the script does to one machine.
@@ -88,7 +89,12 @@ impl Script {
         }
     }
 
-    pub(in crate::simulation::world) fn note_message(&mut self, from: usize, to: usize, message: &Message) {
+    pub(in crate::simulation::world) fn note_message(
+        &mut self,
+        from: usize,
+        to: usize,
+        message: &PeerMessage,
+    ) {
         self.senders.push(from);
         self.recent.push_back((self.now.0, from, to, message.clone()));
         self.recent

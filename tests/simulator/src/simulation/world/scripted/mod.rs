@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use raftkv_core::internal::{Input, Output, Patience, ReadOptions, Replica, Restart, Start};
 use raftkv_core::life::Purpose;
-use raftkv_core::replica::{Hop, NodeConfig, Token};
+use raftkv_core::replica::{Hop, ReplicaSettings, Token};
 use raftkv_protocol::{Presence, Request, Response};
 use raftkv_raft::{Raft, RoleName, Time};
 
@@ -87,7 +87,7 @@ fn micros(time: Duration) -> u64 {
 impl Cluster {
     /// Creates machines with these settings, all of them off.
     #[must_use]
-    pub fn new(configs: Vec<NodeConfig>, seed: u64) -> Cluster {
+    pub fn new(configs: Vec<ReplicaSettings>, seed: u64) -> Cluster {
         let out = std::env::var_os("TRACE").map(|_| Box::new(std::io::stdout()) as Box<dyn Write>);
         let mut plan = Plan::healthy(seed);
         (plan.nodes, plan.length_us, plan.gather_us) = (configs.len(), u64::MAX, 0);
@@ -132,7 +132,7 @@ impl Cluster {
 
     /// The settings of a machine's next start.
     #[must_use]
-    pub fn settings(&self, machine: usize) -> &NodeConfig {
+    pub fn settings(&self, machine: usize) -> &ReplicaSettings {
         self.world.machines[machine]
             .config
             .as_ref()
@@ -140,7 +140,7 @@ impl Cluster {
     }
 
     /// Replaces them. Only an empty directory takes their identity.
-    pub fn reconfigure(&mut self, machine: usize, config: NodeConfig) {
+    pub fn reconfigure(&mut self, machine: usize, config: ReplicaSettings) {
         let (machine, node) = (&mut self.world.machines[machine], config.introduction.clone());
         (machine.name, machine.address, machine.identity) = (node.name, node.address, node.identity);
         machine.config = Some(config);

@@ -4,6 +4,7 @@
 //! when it has really lost or delayed a message, so a run with a low rate of losses has healthy periods too.
 
 use raftkv_core::internal::Input;
+use raftkv_protocol::PeerMessage;
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_raft::Time;
 
@@ -158,7 +159,9 @@ impl Health {
             Input::FreeSpace(measurement) => machine.has_ample_space = measurement.free_bytes >= AMPLE_BYTES,
             Input::FlushLacksSpace { .. } => machine.does_flush_wait = true,
             Input::MemtableFlushed { .. } => machine.does_flush_wait = false,
-            Input::Message(NodeMessage::Backlog { .. }) => machine.note_work(now, now + HELD_BACK_US),
+            Input::Peer(PeerMessage::Node(NodeMessage::Backlog { .. })) => {
+                machine.note_work(now, now + HELD_BACK_US)
+            }
             _ => {}
         }
         if machine.does_flush_wait || !machine.has_ample_space {

@@ -204,6 +204,7 @@ impl World {
             .note_proposals(process, outputs, &mut records.calls);
         let verdict = records.refusing.check_leaderless(process, local);
         self.observer.judge(id.slot, verdict);
+        self.check_version_of_service(id.slot);
     }
 
     /// A script has checks of its own, and a run that may have lost writes has no clients any more.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use fastrand::Rng;
-use raftkv_protocol::internal::{ExtensionCommand, Forgetting, KeyTerms, MAX_KEY_SECONDS, Part};
+use raftkv_protocol::internal::{Forgetting, KeyTerms, MAX_KEY_SECONDS, Part};
 use raftkv_protocol::{
     CheckedCommand, Command, Consistency, Hold, Keys, LeaseId, LeaseQuery, Once, Op, Owner, Replay, Request,
     Revision, SESSION_WINDOW, ScrubCommand, SessionId, decode_command,
@@ -126,7 +126,7 @@ impl World {
             }),
             Call::Forget => {
                 let forgetting = Forgetting::KeysOf(owner(rng.usize(..3)));
-                CheckedCommand::auth(ExtensionCommand::Forget(forgetting).into())
+                CheckedCommand::auth(raftkv_protocol::AuthCommand::Forget(forgetting))
             }
             Call::Get { .. }
             | Call::GetSeveral

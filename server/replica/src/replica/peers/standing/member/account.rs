@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::{
-    Account, Condition, FenceCause, NodeMessage, Occasion, Residence, Statement,
-};
+use raftkv_protocol::internal::{Account, Condition, NodeMessage, Occasion, Residence, Statement};
 use raftkv_protocol::{Address, FormedIn, Introduction, Member, NodeId, Presence};
-use raftkv_raft::simulation::mutant;
 use raftkv_raft::{self as raft, Index, Time};
 
 use super::super::census::{Adviser, Census};
@@ -53,8 +50,8 @@ impl Core {
 
 impl Peers {
     /// Sends the announcement of this node.
-    pub(super) fn announce(&self, core: &Core, now: Time, to: &Address, out: &mut Outbox) {
-        self.state(core, now, to, Occasion::Announces(core.presence()), out);
+    pub(super) fn announce(&self, core: &Core, to: &Address, out: &mut Outbox) {
+        self.state(core, to, Occasion::Announces(core.presence()), out);
     }
 
     /// Sends an introduction of this node. A restored node adds its origin and its progress.
@@ -73,10 +70,10 @@ impl Peers {
             restore: self.restore_report(core, now).filter(|_| may_be_joined),
             predecessors: core.predecessors(),
         };
-        self.state(core, now, to, occasion, out);
+        self.state(core, to, occasion, out);
     }
 
-    fn state(&self, core: &Core, now: Time, to: &Address, occasion: Occasion, out: &mut Outbox) {
+    fn state(&self, core: &Core, to: &Address, occasion: Occasion, out: &mut Outbox) {
         let pair = |id: raft::EntryId| (id.term.0, id.index.get());
         let (members, roster) = (core.members.current(), core.members.roster());
         let condition = match core.presences.fence() {
@@ -87,20 +84,14 @@ impl Peers {
         let account = Account {
             residence: core.residence(core.config.introduction.identity, core.raft.last().index),
             term_start: core.raft.term_start().map(pair),
-            has_written: !roster.superseded().is_empty() && !self.member.restoring.is_unused(),
             misses: self.member.misses.clone(),
             has_leader: core.raft.leader().is_some() && core.mode().votes,
             decisions: roster.decisions.clone(),
             addresses: roster.addresses(core.members.first(), members),
             ..Account::new(members.cluster, pair(core.raft.last()), condition)
         };
-        // Newer members get the first announcements alone, until one answers. So they stop a former machine before a leader of
-        // an older release takes it for a move (R108).
-        let is_on_trial = matches!(occasion, Occasion::Announces(_))
-            && now < self.member.on_trial_until
-            && !mutant("older_leader_hears_a_start_first");
         let statement = Box::new(Statement {
-            has_older_form: !is_on_trial && account.condition != Condition::Fenced(FenceCause::Outdated),
+            padding: true,
             occasion,
             account,
         });
@@ -113,7 +104,7 @@ impl Peers {
         let is_young = Duration::from_micros(core.log_time_now_us(now)) < YOUNG;
         Own {
             node: &core.config.introduction,
-            joins: core.config.join.is_some(),
+            joins: !core.config.join.is_empty(),
             peers: &restoring.peers,
             listening_until: restoring.listening_until,
             records: Some(OwnLog {

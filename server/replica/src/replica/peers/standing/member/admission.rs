@@ -175,8 +175,10 @@ impl Peers {
     /// Relays a join request to the leader.
     fn relay(&self, core: &Core, theirs: &Introduction, out: &mut Outbox) {
         if let (Some(to), false) = (core.leader_address(), core.raft.role() == RoleName::Leader) {
-            let (identity, highest) = (theirs.identity, self.statements.highest_version(theirs.identity));
-            send_version(to, VersionMessage::NewNode { identity, highest }, out);
+            let identity = theirs.identity;
+            if let Some(highest) = self.statements.highest_version(identity) {
+                send_version(to, VersionMessage::NewNode { identity, highest }, out);
+            }
             let (introduction, way) = (theirs.clone(), JoinRequestPath::Relayed);
             let request = MembershipMessage::JoinRequest(JoinRequest { introduction, way });
             send(to, PeerMessage::Membership(request), out);

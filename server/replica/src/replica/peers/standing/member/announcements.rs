@@ -80,12 +80,12 @@ impl Peers {
         };
         if let Some(to) = other_process.filter(|to| **to != ours.address) {
             // If this node is a copy, its original answers there.
-            self.announce(core, now, to, out);
+            self.announce(core, to, out);
         }
         self.report_urls(core, out);
         // Members that moved at the same time as this node may be at the addresses in the flags.
         for to in &self.member.unlisted_peers {
-            self.announce(core, now, to, out);
+            self.announce(core, to, out);
         }
         let learned = core.presences.learned_addresses.keys();
         others.extend(learned.filter(|other| core.is_new(**other)));
@@ -100,7 +100,7 @@ impl Peers {
                 .chain(reported)
                 .filter(|to| **to != ours.address)
             {
-                self.announce(core, now, to, out);
+                self.announce(core, to, out);
                 Peers::report_disk(core, now, to, out);
             }
         }
@@ -170,12 +170,7 @@ impl Peers {
         let founder = members.members.iter().min_by_key(|member| &member.name);
         let is_founder = founder.is_some_and(|founder| founder.identity == ours.identity);
         let (stored, incarnation) = (stored.address.clone(), presence.incarnation);
-        let verdict = match condition {
-            Some(_) => self.judge_by_records(core, now, presence, residence),
-            // A release up to 0.5 does not say which moves it has seen.
-            None => (*address != stored && core.bars_older_release(identity, address))
-                .then(|| Ruling::Duplicate(stored.clone())),
-        };
+        let verdict = self.judge_by_records(core, now, presence, residence);
         let status = match verdict.unwrap_or_else(|| self.judge_by_life(core, now, presence, stored)) {
             Ruling::Outdated(address) => {
                 mark("former machine of a moved member refused");
@@ -379,9 +374,6 @@ impl Peers {
             && reply.cluster == core.members.current().cluster;
         if !is_ours {
             return mark("verdict on another node or life ignored");
-        }
-        if reply.membership_status == MembershipStatus::Welcome {
-            self.member.on_trial_until = now;
         }
         let next = match (&reply.membership_status, &core.presences.part) {
             (MembershipStatus::Welcome, Part::Takes) => return core.raft.member_appeared(now),

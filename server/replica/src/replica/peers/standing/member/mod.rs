@@ -41,8 +41,6 @@ pub(crate) struct Insider {
     /// The addresses that the flags name, and the stored members do not.
     unlisted_peers: Vec<Address>,
     next_introduction: Time,
-    /// The time until which nodes of older releases get no announcement.
-    on_trial_until: Time,
     /// The next call to the silent members; `None`: there is none.
     next_call: Option<Time>,
     next_admission: Time,
@@ -74,7 +72,6 @@ impl Insider {
                 false => now,
             },
             unlisted_peers,
-            on_trial_until: now.after(TELL_INTERVAL),
             next_call: None,
             next_admission: Time(0),
             misses: Vec::new(),
@@ -102,7 +99,6 @@ impl Peers {
     pub(crate) fn decide_part(&mut self, core: &mut Core, now: Time, out: &mut Outbox) {
         self.follow_restore(core);
         self.hear_unknown_peers(core, now);
-        core.presences.has_known_leader |= core.raft.leader().is_some();
         self.member.is_listed_by_quorum = false;
         // The timers of a suspended node stand still, so it would never notice that it has no quorum. It would keep
         // appending entries that advance log time.
@@ -261,7 +257,7 @@ impl Peers {
                 && *to != ours.address
             {
                 has_called = true;
-                self.announce(core, now, to, out);
+                self.announce(core, to, out);
             }
         }
         has_called

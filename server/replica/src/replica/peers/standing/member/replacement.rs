@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::internal::shell_operand;
-use raftkv_protocol::{ClusterVersion, Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict};
+use raftkv_protocol::{Introduction, Member, NodeId, NodeName, RejoinMessage, RejoinVerdict};
 use raftkv_raft::simulation::{mark, mutant, planted};
 use raftkv_raft::{self as raft, ChangeChecks, ChangeError, RoleName, Term, Time};
 
@@ -87,15 +87,10 @@ pub(crate) fn with_successor(current: &Membership, old: &Member, theirs: &Introd
 /// The roster for the change that admits a new node in place of a member.
 pub(crate) fn roster_with_successor(core: &Core, now: Time, theirs: &Introduction, by: Initiator) -> Roster {
     let mut roster = core.members.roster().clone();
-    if let Some(old) = occupant(core.members.current(), theirs).filter(|_| keeps_places(core)) {
+    if let Some(old) = occupant(core.members.current(), theirs).filter(|_| core.config.may_repair) {
         roster.note_replacement(old, theirs.identity, core.log_time_now_us(now), by);
     }
     roster
-}
-
-/// Returns whether this node rejoins members. Cluster version 1 has no roster for their ids and records.
-fn keeps_places(core: &Core) -> bool {
-    core.config.may_repair && core.members.version() > ClusterVersion::V1
 }
 
 /// Explains that a member was replaced too often, if that is so.
@@ -167,7 +162,7 @@ impl Peers {
         };
         let current = core.members.current();
         let leads = core.raft.role() == RoleName::Leader && core.mode().votes;
-        let may_ask = leads && keeps_places(core) && !current.was_removed(theirs.identity);
+        let may_ask = leads && core.config.may_repair && !current.was_removed(theirs.identity);
         let Some(old) = occupant(current, theirs).filter(|_| may_ask).cloned() else {
             return;
         };
@@ -254,7 +249,7 @@ impl Peers {
         let mut learners = current.replacing.iter().map(|pair| pair.new);
         let replacements = &self.member.replacements;
         let needless = learners.find(|new| replacements.has_lasted(core, now, Observed::Return(*new)));
-        if let Some(new) = needless.filter(|_| keeps_places(core) && self.may_change(core)) {
+        if let Some(new) = needless.filter(|_| core.config.may_repair && self.may_change(core)) {
             let others = current.members.iter().filter(|member| member.identity != new);
             let next = current.towards(others.cloned().collect());
             // After a refusal the next look repeats it.
@@ -278,7 +273,7 @@ impl Peers {
     pub(super) fn rejoin_warning(&self, core: &Core, now: Time) -> Option<Warning> {
         let newcomers = self.statements.newcomers(now).map(|one| &one.node);
         let mut waiting = newcomers.filter(|node| {
-            keeps_places(core)
+            core.config.may_repair
                 && core.is_new(node.identity)
                 && occupant(core.members.current(), node).is_some()
         });

@@ -88,7 +88,7 @@ impl Restoring {
         self.peers = others(&core.config.introduction).cloned().collect();
         // The others wait for an import, and a recovery has given them up.
         let contacts = core.config.contacts.iter().filter(|_| origin.backup.is_some());
-        for address in core.config.join_addresses().chain(contacts.cloned()) {
+        for address in core.config.join.iter().cloned().chain(contacts.cloned()) {
             self.watch(core, &address);
         }
         let wait = match core.members.roster().superseded().is_empty() {
@@ -152,7 +152,7 @@ impl Peers {
         let unused = restore.filter(|its| !its.has_begun).map(|its| its.origin);
         // `--join` can have another name for the address.
         let is_joined = self.member.restoring.stage == Onset::Waiting
-            && core.config.join.is_some()
+            && !core.config.join.is_empty()
             && matches!(
                 self.own(core, now).answer(said),
                 Stance::Began | Stance::Foreign(_)
