@@ -30,7 +30,7 @@ jobs:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      # Upgrades and the check of the API build earlier releases.
+      # The tests of upgrades build earlier releases.
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0
@@ -55,8 +55,6 @@ jobs:
             target/console
             target/etcd-clients
             target/released
-            target/semver/.crates*
-            target/semver/bin
       - env:
           STEPS: ${{ inputs.steps }}
           FIRST_SEED: ${{ inputs.first-seed }}
