@@ -1,14 +1,12 @@
 #!/usr/bin/env bash
 # Tests what follows an install of the Helm chart, under a real kubelet: refused upgrades, repairs, rollbacks, other tools
-# and the rules of a namespace. Needs root, jq and the git history. Arguments select tests.
+# and the rules of a namespace. Needs root and jq. Arguments select tests.
 # The settings of tests/etcd/README.md, helm.sh and kubernetes-node.sh apply.
-#   RELEASED_BINARIES   directory with the programs of the first chart. By default tests/released/build.sh builds them.
 source "$(dirname "$0")/../etcd/lib/common.sh"
 source tests/deployment/helm.sh
 source tests/deployment/kubernetes-node.sh
 source tests/deployment/helm-release.sh
 patience=300
-first_chart=9ee599e
 too_much=resources.requests.memory=1000Ti
 
 # Each test has a namespace of its own.
@@ -44,10 +42,10 @@ log_in() { in_pod --user "root:$1" whoami; }
 set_password() { prints '*patched' kubectl patch secret raftkv-root --patch "{\"stringData\": {\"password\": \"$1\"}}"; }
 # may_time_out COMMAND...: kubectl misses the end of a pod if a new one takes its name at the wrong moment.
 may_time_out() { "$@" 2>"$work/errors" || grep -q 'timed out waiting' "$work/errors" || fail "$*: $(<"$work/errors")"; }
-# run_page HEADING NUMBER [PAGE]: runs a block of commands from the manual.
+# run_page HEADING NUMBER: runs a block of commands from the page of the chart.
 run_page() {
     local commands
-    commands=$(from_page "${3:-"docs/operations/kubernetes.md"}" "$1" "$2")
+    commands=$(from_page docs/operations/kubernetes.md "$1" "$2")
     commands=${commands//kubectl delete pod/may_time_out kubectl delete pod}
     eval "${commands//deploy\/helm/$chart}" >"$work/page.log"
 }
@@ -207,75 +205,6 @@ the_archiver_follows_a_new_password() {
     end
 }
 
-# start_first_release [FLAG...]: the old tag is a number, which --reuse-values turns into a float.
-start_first_release() {
-    if [ ! -d "$work/first" ]; then
-        git -c "safe.directory=$PWD" archive --prefix first/ "$first_chart:deploy/helm" | tar -xC "$work"
-        import_programs 20260301 "$RELEASED_BINARIES"
-    fi
-    add_claim backups
-    chart=$work/first start_release --set image.tag=20260301,archive.existingClaim=backups "$@"
-}
-# return_to REVISION CHART
-return_to() { REVISION=$1 CHART=$2 run_page 'Releases of chart 0.4' 1 docs/operations/kubernetes.md; }
-is_helm_3() { [[ $(helm version --short) == v3.* ]]; }
-secret_sums() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={..uid} {..data}' | cksum; }
-secret_versions() { kubectl get secrets raftkv-root raftkv-tls --output 'jsonpath={.items[*].metadata.resourceVersion}'; }
-has_image() { prints "$image_repository:$1" kubectl get pod raftkv-0 --output 'jsonpath={.spec.containers[0].image}'; }
-
-a_release_of_the_first_chart_is_upgraded() {
-    local before versions pods
-    begin released
-    start_first_release
-    archive_grows
-    before=$(secret_sums) versions=$(secret_versions) pods=$(pod_ids)
-    refuses "unexpected argument '--backup-user" try_upgrade --set printHookLogs=true
-    prints "$pods" pod_ids
-    upgrade --set image.tag=test
-    is_whole 3
-    archive_grows
-    prints '*raftkv:backup*' in_pod --user "raftkv-archiver:$(secret raftkv-archiver password)" whoami
-    # The upgrade has not written to the Secrets at all.
-    prints "$versions" secret_versions
-    if is_helm_3; then return_to 1 "$work/first"; else prints '*success*' helm rollback "$release" 1; fi
-    is_whole 3
-    has_image 20260301
-    archive_grows
-    refuses 'kubectl delete statefulset raftkv --cascade=orphan' try_upgrade --set image.tag=test,updateStrategy=OnDelete
-    prints '*deleted*' kubectl delete statefulset raftkv --cascade=orphan
-    upgrade --set image.tag=test,updateStrategy=OnDelete,replicas=1
-    has_voters 1
-    prints kept in_pod get mark
-    prints "$before" secret_sums
-    prints '*root*' log_in "$(secret raftkv-root password)"
-    end
-}
-
-the_way_back_to_the_first_chart_keeps_a_new_password() {
-    local before pods
-    begin back
-    start_first_release --set replicas=1
-    set_password second
-    before=$(secret_sums)
-    upgrade --set image.tag=test
-    is_whole 1
-    if is_helm_3; then
-        pods=$(pod_ids)
-        refuses 'no Secret with the name' helm rollback "$release" 1
-        return_to 2 "$chart"
-        prints "$pods" pod_ids
-    fi
-    return_to 1 "$work/first"
-    is_whole 1
-    has_image 20260301
-    archive_grows
-    # Nothing of the newer archiver remains.
-    [[ $(kubectl get deployment raftkv-archiver --output 'jsonpath={.spec}') != *KVCTL_USER* ]] || fail "the archiver mixes both charts"
-    prints "$before" secret_sums
-    prints '*root*' log_in second
-    end
-}
-
 # run_hooks PHASE: runs the hooks of install and upgrade together, by their weight, as Argo CD documents it.
 run_hooks() {
     local hook name
@@ -345,7 +274,7 @@ a_tool_applies_the_rendered_chart_without_hooks() {
     prints "$(xargs <<<"$before")" state
     plain_sync replicas=3
     is_whole 3
-    run_page 'Argo CD and Flux' 1 docs/operations/kubernetes.md
+    run_page 'Argo CD and Flux' 1
     plain_sync replicas=1
     is_whole 1
     end
@@ -440,13 +369,10 @@ END
 }
 
 need_raftkv
-RELEASED_BINARIES=$(realpath "${RELEASED_BINARIES:-$(tests/released/build.sh "$first_chart")}")
-export RELEASED_BINARIES
 start_kubernetes "$PWD/tests/deployment/helm-changes.sh" "$@"
 (($#)) || set -- a_refused_upgrade_changes_nothing no_pod_stops_while_a_lower_one_is_absent \
     upgrades_and_rollbacks_repair_a_broken_cluster a_failed_install_can_be_repeated a_rollback_keeps_the_secrets \
-    the_archiver_follows_a_new_password a_release_of_the_first_chart_is_upgraded \
-    the_way_back_to_the_first_chart_keeps_a_new_password \
+    the_archiver_follows_a_new_password \
     a_tool_syncs_the_rendered_chart_with_its_hooks a_tool_applies_the_rendered_chart_without_hooks \
     pods_return_to_their_volumes_after_a_machine_is_added the_nodes_prefer_separate_machines \
     the_release_obeys_the_rules_of_a_namespace the_steps_of_the_manual_enlarge_the_volumes

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Tests the package and the archive in a clean Debian with a real systemd: installation, restarts, watchdog,
-# removal, an upgrade from commit 57e2480, the replacement of Debian's etcd, and a cluster of three. The container has
+# removal, an upgrade from 0.8.0, the replacement of Debian's etcd, and a cluster of three. The container has
 # no network to the outside.
 #
 # Usage, as root:  apt-get install debootstrap systemd-container dpkg-dev && tests/deployment/systemd.sh
-#   RELEASED_BINARIES   programs of 57e2480 (default: built by tests/released/build.sh)
+#   RELEASED_BINARIES   programs of 0.8.0 (default: built by tests/released/build.sh)
 #   CLEAN_ROOT          result of the debootstrap command below, to copy instead of running it
 source "$(dirname "$0")/common.sh"
 need_root
 need debootstrap systemd-nspawn nsenter pgrep ip
-released="${RELEASED_BINARIES:-$("$repository/tests/released/build.sh")}"
+released="${RELEASED_BINARIES:-$("$repository/tests/released/build.sh" b0553e4)}"
 make_work_directory
 root="$work/root"
 
@@ -25,15 +25,13 @@ echo '127.0.0.1 localhost' >"$root/etc/hosts"
 mv "$work"/raftkv_*.deb "$root/srv/current.deb"
 mv "$work"/raftkv-*.tar.gz "$root/srv/current.tar.gz"
 
-# The package of 57e2480 has its programs and a unit with flags: it reads no file and does not notify systemd.
+# The present package with the programs of 0.8.0 stands for the package of that release.
 old="$work/old"
 dpkg-deb --raw-extract "$root/srv/current.deb" "$old"
 install "$released/server" "$old/usr/bin/raftkv"
 install "$released"/{kvctl,kvbench} "$old/usr/bin"
 rm "$old/DEBIAN/md5sums"
-sed -i 's/^Version: .*/Version: 0.1.0~57e2480/' "$old/DEBIAN/control"
-sed -i '/^Type=/d; /^WatchdogSec=/d; s|--config .*|--id node1 --http :8080 --data-dir /var/lib/raftkv|' \
-    "$old/usr/lib/systemd/system/raftkv.service"
+sed -i 's/^Version: .*/Version: 0.8.0~b0553e4/' "$old/DEBIAN/control"
 dpkg-deb -Znone --build "$old" "$root/srv/released.deb" >/dev/null
 
 options=(--quiet --boot --private-network --register=no --link-journal=no --console=read-only)
@@ -100,9 +98,9 @@ run systemctl stop etcd
 run dpkg --purge raftkv
 run rm -r /var/lib/raftkv
 
-check "the package of 57e2480 installs" run dpkg --install /srv/released.deb
+check "the package of 0.8.0 installs" run dpkg --install /srv/released.deb
 run systemctl enable --now raftkv
-check "57e2480 stores a key" eventually run kvctl set greeting released
+check "0.8.0 stores a key" eventually run kvctl set greeting released
 echo 'cache-mib = 32' >>"$root/etc/raftkv/raftkv.toml"
 check "the upgrade succeeds" run apt-get install --yes /srv/current.deb
 check "the new program runs" has "StatusText=node1 is ready"

@@ -42,8 +42,3 @@ pod may come before an absent one. Without a majority no pod is ready, and each 
 {{- end }}
 {{- end }}
 {{- end }}
-
-{{- /* Chart 0.4 has left the strategy to Kubernetes, whose default a server-side apply cannot remove. */}}
-{{- if and (include "raftkv.isOnDelete" .) (not $version) (dig "spec" "updateStrategy" "rollingUpdate" nil $nodes) }}
-{{- fail (printf "updateStrategy=OnDelete cannot be set on the StatefulSet of chart 0.4: first run `kubectl delete statefulset %s --cascade=orphan`, which stops no pod" $name) }}
-{{- end }}

@@ -5,7 +5,7 @@ changes.yaml. Then it removes the surplus members.
 A rollback and the tools that apply `helm template` run this Job as it was rendered, without a look at the cluster. So
 each step learns from the ConfigMap of the running nodes whether it is needed. The image has no shell, so a condition is a
 flag of kvctl: `--version` ends the step with success, and a flag that repeats a default lets it run. A new command of kvctl
-cannot replace that: the image may be older than the chart, and a rollback to chart 0.5 reads the same keys.
+cannot replace that: the image may be older than the chart, and a rollback to an earlier chart reads the same keys.
 */}}
 {{- define "raftkv.conditions" -}}
 # The Job `prepare` of the next change reads these flags.

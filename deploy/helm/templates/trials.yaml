@@ -65,14 +65,8 @@ spec:
     {{- include "raftkv.jobPod" . | nindent 4 }}
       restartPolicy: Never
       containers:
-        {{- if include "raftkv.archiverSecret" . }}
-        # --reuse-values can keep an image of 0.4, which could not create the user of the archiver.
-        - name: archiver-needs-a-newer-image
-          {{- include "raftkv.jobContainer" . | nindent 10 }}
-          command: [kvctl, auth, setup, --backup-user=raftkv-archiver, -h]
-        {{- end }}
         {{- with .Values.archive.encryptTo }}
-        # kvctl checks the keys before it prints the help. Up to 0.5 it accepts all of them here.
+        # kvctl checks the keys before it prints the help.
         - name: public-keys
           {{- include "raftkv.jobContainer" $ | nindent 10 }}
           command: [kvctl, archive, run, {{ range . }}--encrypt-to={{ . }}, {{ end }}-h]
