@@ -94,7 +94,7 @@ def deleted_by(keys: Keys, *, all: bool) -> dict[str, bytes]:
     """Like `key_or_range`, for a delete."""
     fields = key_or_range(keys)
     check_start(fields, all=all)
-    # No key is empty, so these are the same keys. Unlike the field `all`, this form is known to nodes of each version.
+    # No key is empty, so these are the same keys. Unlike the field `all`, this form is also known to nodes of 0.8.
     if fields.get("prefix") == b"":
         return {"from": b"\0"}
     return fields | {"from": b"\0"} if fields.get("from") == b"" else fields

@@ -93,7 +93,7 @@ export function boundsOfDelete(keys: Keys, all: boolean | undefined): Fields {
   }
   checkStart(fields, all);
   const { prefix, ...rest } = fields;
-  // No key is empty, so these are the same keys. Unlike the field `all`, this form is known to nodes of each version.
+  // No key is empty, so these are the same keys. Unlike the field `all`, this form is also known to nodes of 0.8.
   return (prefix ?? rest.from)?.length === 0 ? { ...rest, from: Buffer.of(0) } : fields;
 }
 

@@ -81,7 +81,7 @@ export async function undo(transport: Transport, subject: UndoSubject, options: 
     for (const entry of page.keys) {
       const key = toKey(fromJson(entry.key, entry.key_base64));
       actions.set(key, entry.action);
-      // An older node does not tell which of the skipped keys count.
+      // A node of 0.8 does not tell which of the skipped keys count.
       if (page.unrestored === undefined ? SKIPPED.includes(entry.action) : entry.unrestored) unrestored.push(key);
     }
     if (page.revisions_written) written.push(page.revisions_written);

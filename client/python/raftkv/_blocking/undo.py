@@ -39,7 +39,7 @@ def run_undo(transport: Transport, fields: dict[str, bytes], changes: Json, opti
         for entry in page["keys"]:
             key = to_key(from_json(entry, "key"))
             actions[key] = entry["action"]
-            # An older node does not tell which of the skipped keys count.
+            # A node of 0.8 does not tell which of the skipped keys count.
             if entry.get("unrestored", "unrestored" not in page and entry["action"] in _SKIPPED):
                 unrestored.append(key)
         if "revisions_written" in page:
