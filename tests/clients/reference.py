@@ -87,7 +87,8 @@ names begin with `Async`. They have the same members, without `async` and `await
     classes = {node.name: node for node in nodes if isinstance(node, ast.ClassDef)}
     names = re.findall(r'"(\w+)",', (package / "__init__.py").read_text())
     for definition in (classes[name] for name in [*names, "Node"] if name in classes):
-        bases = "".join(f" It extends `{ast.unparse(base)}`." for base in definition.bases)
+        shown = [base for base in map(ast.unparse, definition.bases) if base in names or base not in classes]
+        bases = "".join(f" It extends `{base}`." for base in shown)
         title = "testing.Node" if definition.name == "Node" else definition.name
         yield f"## {title}\n{ast.get_docstring(definition)}{bases}"
         fields, methods = [], []

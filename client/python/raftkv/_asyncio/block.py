@@ -1,11 +1,24 @@
-"""The context manager of watches, leases and locks."""
+"""The context managers of the library."""
 
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, Self, TypeVar, cast
 
 from .._entries import Entries
 from . import runtime
+
+
+class AsyncClosing:
+    """An object that works without a `with` block, and is closed at the end of one."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        raise NotImplementedError
 
 
 class AsyncClosable(Protocol):

@@ -27,7 +27,7 @@ from .._settings import Settings, are_defaults, endpoints_of, login_of, positive
 from .._tls import File
 from .._txn import Check, Op, TxnResult, op_result_of, txn_request
 from . import runtime
-from .block import AsyncBlock
+from .block import AsyncBlock, AsyncClosing
 from .lease import AsyncLease, grant
 from .lock import AsyncLock, acquire
 from .mirror import AsyncMirror, open_mirror
@@ -37,7 +37,7 @@ from .undo import revisions_of, run_undo
 from .watch import AsyncWatch, open_watch
 
 
-class AsyncClient:
+class AsyncClient(AsyncClosing):
     """A client of one cluster. It connects on demand, and is a context manager. All durations are seconds."""
 
     def __init__(
@@ -77,12 +77,6 @@ class AsyncClient:
         self._settings = settings
         self._transports: dict[int, AsyncTransport] = {}
         self._is_closed = False
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
     async def close(self) -> None:
         """Ends all registrations, leases, locks, watches and mirrors, and closes the connections."""

@@ -4,7 +4,7 @@ import math
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing, suppress
 from functools import partial
-from typing import Any, Self
+from typing import Any
 
 from .._bounds import Bounds
 from .._clock import Moment
@@ -13,6 +13,7 @@ from .._keys import Data, to_key
 from .._layers import Layers
 from .._records import Batch, Record, View
 from . import runtime
+from .block import AsyncClosing
 from .transport import AsyncTransport
 from .watch import batches
 
@@ -21,7 +22,7 @@ GAP_CODES = ("compacted", "too_large")
 CLOSED = "the mirror is closed: it ends with its `with` block, its client, and any event loop that runs it"
 
 
-class AsyncMirror:
+class AsyncMirror(AsyncClosing):
     """A live copy of a range. Its iterator yields the current `View`, and then a new one after each change.
 
     A slow reader skips states. While no node can be reached, the mirror keeps its last state, and its `age` grows.
@@ -40,12 +41,6 @@ class AsyncMirror:
         self._error: Exception | None = None
         self._is_closed = False
         self._start(transport_of_process())
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
     async def close(self) -> None:
         """Stops following the range."""

@@ -7,13 +7,13 @@ written again.
 
 import math
 from contextlib import aclosing
-from typing import Self
 
 from .._clock import Moment
 from .._errors import Error, log
 from .._keys import Data, Key, bounds, to_key
 from .._txn import Check, Op, txn_request
 from . import runtime
+from .block import AsyncClosing
 from .lease import renew, request_lease, revoke
 from .transport import AsyncTransport
 from .watch import batches
@@ -23,7 +23,7 @@ RETRY_SECONDS = 1
 RENEWAL_PAUSE_SECONDS = 0.1
 
 
-class AsyncRegistration:
+class AsyncRegistration(AsyncClosing):
     """A key that is kept alive in the background. It belongs to the process that has made it.
 
     If another client overwrites the key, that value stays for as long as it exists.
@@ -33,12 +33,6 @@ class AsyncRegistration:
         self._transport, self._key, self._value, self._ttl, self._lease = transport, key, value, ttl, lease
         self._is_ended = self._is_revoked = False
         self._tasks: list[runtime.Task] = []
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.close()
 
     async def close(self) -> None:
         """Removes the key, unless another client has overwritten it. If no node can be reached, it expires instead."""

@@ -1,12 +1,25 @@
 # Generated from _asyncio/block.py by generate_blocking.py. Edit that file instead.
-"""The context manager of watches, leases and locks."""
+"""The context managers of the library."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, Protocol, Self, TypeVar, cast
 
 from .._entries import Entries
 from . import runtime
+
+
+class Closing:
+    """An object that works without a `with` block, and is closed at the end of one."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        raise NotImplementedError
 
 
 class Closable(Protocol):

@@ -28,7 +28,7 @@ from .._settings import Settings, are_defaults, endpoints_of, login_of, positive
 from .._tls import File
 from .._txn import Check, Op, TxnResult, op_result_of, txn_request
 from . import runtime
-from .block import Block
+from .block import Block, Closing
 from .lease import Lease, grant
 from .lock import Lock, acquire
 from .mirror import Mirror, open_mirror
@@ -38,7 +38,7 @@ from .undo import revisions_of, run_undo
 from .watch import Watch, open_watch
 
 
-class Client:
+class Client(Closing):
     """A client of one cluster. It connects on demand, and is a context manager. All durations are seconds."""
 
     def __init__(
@@ -78,12 +78,6 @@ class Client:
         self._settings = settings
         self._transports: dict[int, Transport] = {}
         self._is_closed = False
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Ends all registrations, leases, locks, watches and mirrors, and closes the connections."""

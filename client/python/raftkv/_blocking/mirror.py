@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable, Generator
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, Self
+from typing import Any
 
 from .._bounds import Bounds
 from .._clock import Moment
@@ -14,6 +14,7 @@ from .._keys import Data, to_key
 from .._layers import Layers
 from .._records import Batch, Record, View
 from . import runtime
+from .block import Closing
 from .transport import Transport
 from .watch import batches
 
@@ -22,7 +23,7 @@ GAP_CODES = ("compacted", "too_large")
 CLOSED = "the mirror is closed: it ends with its `with` block, its client, and any event loop that runs it"
 
 
-class Mirror:
+class Mirror(Closing):
     """A live copy of a range. Its iterator yields the current `View`, and then a new one after each change.
 
     A slow reader skips states. While no node can be reached, the mirror keeps its last state, and its `age` grows.
@@ -41,12 +42,6 @@ class Mirror:
         self._error: Exception | None = None
         self._is_closed = False
         self._start(transport_of_process())
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Stops following the range."""

@@ -8,13 +8,13 @@ written again.
 
 import math
 from contextlib import closing
-from typing import Self
 
 from .._clock import Moment
 from .._errors import Error, log
 from .._keys import Data, Key, bounds, to_key
 from .._txn import Check, Op, txn_request
 from . import runtime
+from .block import Closing
 from .lease import renew, request_lease, revoke
 from .transport import Transport
 from .watch import batches
@@ -24,7 +24,7 @@ RETRY_SECONDS = 1
 RENEWAL_PAUSE_SECONDS = 0.1
 
 
-class Registration:
+class Registration(Closing):
     """A key that is kept alive in the background. It belongs to the process that has made it.
 
     If another client overwrites the key, that value stays for as long as it exists.
@@ -34,12 +34,6 @@ class Registration:
         self._transport, self._key, self._value, self._ttl, self._lease = transport, key, value, ttl, lease
         self._is_ended = self._is_revoked = False
         self._tasks: list[runtime.Task] = []
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Removes the key, unless another client has overwritten it. If no node can be reached, it expires instead."""
