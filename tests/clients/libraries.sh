@@ -39,16 +39,18 @@ install_libraries() {
         echo '{"type": "module"}' >package.json &&
         npm install --silent --offline --no-audit --no-fund ./packages/typescript/*.tgz &&
         cp "$sources"/client/typescript/examples/*.ts "$sources"/tests/clients/{drivers/driver.ts,node/*.ts} programs &&
+        cp -R "$sources"/tests/clients/examples-0.8/typescript programs/0.8 &&
         awk '/^```/ { is_code = /^```ts/; next } is_code' "$sources/docs/applications/typescript.md" >programs/page.ts &&
         tsc --strict --target es2022 --module nodenext --skipLibCheck --types node \
-            --typeRoots "$cache/clients-node/node_modules/@types" --rootDir programs --outDir build programs/*.ts
+            --typeRoots "$cache/clients-node/node_modules/@types" --rootDir programs --outDir build programs/{,0.8/}*.ts
 }
 
 # Sets `libraries` to a directory in which the present sources are installed.
 need_libraries() {
     need_dependencies
     cached clients-libraries install_libraries "$(fingerprint client/python/{pyproject.toml,raftkv/{,*/}*.py} \
-        client/typescript/{*.json,build.js,README.md,LICENSE-*,src/*.ts,examples/*.ts} tests/clients/{drivers/driver.ts,node/*.ts} docs/applications/typescript.md)"
+        client/typescript/{*.json,build.js,README.md,LICENSE-*,src/*.ts,examples/*.ts} tests/clients/{drivers/driver.ts,node/*.ts} \
+        tests/clients/examples-0.8/typescript/*.ts docs/applications/typescript.md)"
     # shellcheck disable=SC2034
     libraries=$cache/clients-libraries
 }

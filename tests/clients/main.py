@@ -22,7 +22,7 @@ PARALLEL_SCENARIOS = 8
 PARALLEL_HOSTS = 3
 # A scenario that affects a whole cluster, or uses fixed keys, has one of its own.
 SIZES = {"shared": 3, "failing": 3, "divided": 3, "outage": 3, "mutual": 3}
-SIZES |= {"compacted": 1, "secure": 1, "tokens": 1, "roles": 1, "queue": 1, "single": 1, "emptied": 1}
+SIZES |= {"compacted": 1, "secure": 1, "tokens": 1, "roles": 1, "queue": 1, "single": 1, "emptied": 1, "examples": 1}
 CLIENT_CERTIFICATES = {"secure": "optional", "tokens": "optional", "roles": "optional", "mutual": "required"}
 links: dict[Cluster, Proxy] = {}
 places, host_places = asyncio.Semaphore(PARALLEL_SCENARIOS), asyncio.Semaphore(PARALLEL_HOSTS)
