@@ -37,5 +37,7 @@ an_upgrade_and_the_way_back() {
     restarts "$machines" follow 'Go back to the previous release'
     prints 'old old old old' cat /run/machines/*/package
     follow 'Raise the cluster version'
+    restarts "$machines" follow 'Upgrade from 0.7 or older'
+    prints 'new new new new' cat /run/machines/*/package
     prints blue kvctl get app/colour
 }

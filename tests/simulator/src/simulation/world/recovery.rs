@@ -216,7 +216,7 @@ impl World {
             revision: begun.revision.0,
             names_from: begun.names_from,
             history_from,
-            // Data of cluster version 1 always makes an independent cluster (docs/operations/older-releases.md).
+            // Data of cluster version 1 always makes an independent cluster (docs/operations/fencing.md).
             supersedes: supersedes && cluster_version_in(&stored.payload) > ClusterVersion::V1,
             bootstrap: &entry_at(Term(1), Index::FIRST),
             configuration: &entry_at(begun.base.term.next(), begun.base.index.next()),
