@@ -2,7 +2,6 @@
 
 use std::time::SystemTime;
 
-use raftkv_protocol::internal::ExtensionCommand;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
     LimitScope, Permission, PermissionKind, RateLimit, Request, Role, Secret, StoredToken, TokenInfo,
@@ -32,7 +31,7 @@ pub enum AuthFailure {
 
 /// Users, roles, tokens and rate limits of a cluster, from [`Client::auth`].
 ///
-/// The calls need cluster version 2, and an administrator unless their description says otherwise. A change holds
+/// The calls need an administrator unless their description says otherwise. A change holds
 /// for all nodes and returns the auth revision after it. It is not sent again if its answer is lost.
 ///
 /// ```no_run
@@ -254,7 +253,7 @@ impl Auth {
         }
     }
 
-    /// Adds a rate limit, or replaces that of the same scope. It needs cluster version 3, and holds also while
+    /// Adds a rate limit, or replaces that of the same scope. It holds also while
     /// authentication is disabled.
     ///
     /// ```no_run
@@ -275,10 +274,10 @@ impl Auth {
         self.command(AuthCommand::RemoveLimit(scope)).await
     }
 
-    /// Tells the cluster that it has no archive any more. It needs cluster version 4.
+    /// Tells the cluster that it has no archive any more.
     #[doc(hidden)]
     pub async fn forget_archive(&self) -> Result<u64, AuthFailure> {
-        self.command(ExtensionCommand::ExpectArchive(false).into()).await
+        self.command(AuthCommand::ExpectArchive(false)).await
     }
 
     /// Gives a permission the form in which the role has the same keys. etcd's clients can name one key in two ways.

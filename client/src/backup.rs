@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::archive::{ArchiveRequest, ChangePage, ChangesRequest, Source};
+use raftkv_protocol::archive::{ArchiveRequest, ChangesRequest, Source};
 use raftkv_protocol::internal::{LeasePage, OwnedPage};
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request};
 use tokio::time::Instant;
@@ -86,7 +86,7 @@ impl Client {
     /// therefore lack acknowledged writes.
     ///
     /// # Errors
-    /// Those of [`Client::backup`]. [`Error::Rejected`] also if the node runs release 0.3 or an earlier one.
+    /// Those of [`Client::backup`].
     pub async fn stale_backup(&self) -> Result<Backup, Error> {
         Backup::begin_with(self.clone(), BackupRequest::Archive(ArchiveRequest::BeginStale)).await
     }
@@ -124,15 +124,9 @@ impl Client {
     }
 
     async fn archive_changes_at(&self, asked: &Asked, request: ChangesRequest) -> Result<OwnedPage, Error> {
-        let owned = self.archive_page(asked, ArchiveRequest::OwnedChanges(request), OwnedPage::decode);
-        let mut page = match owned.await {
-            // The node is too old.
-            Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
-                let page = self.archive_page(asked, ArchiveRequest::Changes(request), ChangePage::decode);
-                page.await?.into()
-            }
-            page => page?,
-        };
+        let mut page = self
+            .archive_page(asked, ArchiveRequest::Changes(request), OwnedPage::decode)
+            .await?;
         while let Some(all) = page.leases.as_mut().filter(|all| all.has_more)
             && let Some(last) = all.leases.last()
         {

@@ -238,9 +238,8 @@ impl Client {
         Delete::new(self, bytes(key))
     }
 
-    /// Deletes all keys of a range at one revision, or none of them. The limit is 4,000,000 keys, or
-    /// [`MAX_TXN_KEYS`](crate::MAX_TXN_KEYS) at cluster version 1: a larger range fails with [`Error::Rejected`]
-    /// (`too_large`) and nothing is changed, so delete it in parts. To delete a range under conditions, use
+    /// Deletes all keys of a range at one revision, or none of them. The limit is 4,000,000 keys: a larger range
+    /// fails with [`Error::Rejected`] (`too_large`) and nothing is changed, so delete it in parts. To delete a range under conditions, use
     /// [`Operation::delete`](crate::Operation::delete) in a transaction.
     pub fn delete_range(&self, span: KeySpan) -> DeleteRange<'static> {
         DeleteRange::new(self, span)

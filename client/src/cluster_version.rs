@@ -1,25 +1,20 @@
 //! The cluster version: reading it, and raising it after an upgrade.
 
-use raftkv_protocol::{Answer, ClusterVersion, ErrorCode, NodeInfo, Request};
+use raftkv_protocol::{Answer, ClusterVersion, NodeInfo, Request};
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
 
 impl Client {
     /// Returns the cluster versions and warnings of a node, from the first of the configured endpoints that can
-    /// be reached. A node of raftkv 0.1 or 0.2 counts as version 1.
+    /// be reached.
     ///
     /// # Errors
     /// If no endpoint answers in time.
     pub async fn node_info(&self) -> Result<NodeInfo, Error> {
-        match self.execute(Request::NodeInfo).await {
-            Ok(Answer::NodeInfo(info)) => Ok(info),
-            Ok(other) => Err(unexpected("the versions of a node", &other, Applied::No)),
-            // The request has no arguments, so only a node that does not know it refuses it.
-            Err(Error::Rejected(failure)) if failure.code == ErrorCode::MembershipRefused => {
-                Ok(NodeInfo::new(Some(ClusterVersion::V1), ClusterVersion::V1))
-            }
-            Err(error) => Err(error),
+        match self.execute(Request::NodeInfo).await? {
+            Answer::NodeInfo(info) => Ok(info),
+            other => Err(unexpected("the versions of a node", &other, Applied::No)),
         }
     }
 

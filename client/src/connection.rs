@@ -13,16 +13,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_protocol::archive::ArchiveRequest;
-use raftkv_protocol::internal::feature_of_extension;
-use raftkv_protocol::internal::{OWNED_COSTS, STATEMENTS};
 use raftkv_protocol::{
-    Address, AuthRequest, CLUSTER_VERSIONS, ClusterId, ConnectionContext, ErrorCode, FOLDERS,
-    FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError, HISTORY, HistorySubject, LIFETIMES, Limits,
-    OWN_PASSWORD, ProtocolError, RATE_LIMITS, ROSTER, RangeRequest, Rejection, RejectionCode, Request,
-    RequestId, Response, USERS, decode_response, encode_request,
+    Address, ClusterId, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError,
+    Limits, ProtocolError, Rejection, RejectionCode, Request, RequestId, Response, decode_response,
+    encode_request,
 };
-use raftkv_protocol::{BackupRequest, RosterRequest};
 use raftkv_tls::token::Token;
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
 use thiserror::Error;
@@ -188,8 +183,6 @@ pub struct Connection {
     outgoing: BytesMut,
     context: ConnectionContext,
     limits: Limits,
-    /// Features that both sides know.
-    features: u64,
     /// True if passwords may be sent.
     is_private: bool,
 }
@@ -307,20 +300,12 @@ impl Connection {
         })
     }
 
-    fn too_old_to(&self, what: &str) -> Failure {
-        let message = format!(
-            "the server at {} is too old to {what}; upgrade all nodes",
-            self.address
-        );
-        Failure::new(ErrorCode::BadRequest, message)
-    }
-
     /// Encodes a request, which the next [`Connection::drive`] or [`Connection::send`]
     /// sends. Its answer has the same `id`.
     ///
     /// # Errors
-    /// `too_large` if the request exceeds the server's limit, `bad_request` if the server is too old for it,
-    /// `permission_denied` if it has a password that would leave this machine without TLS; nothing is enqueued then.
+    /// `too_large` if the request exceeds the server's limit, `permission_denied` if it has a password that
+    /// would leave this machine without TLS; nothing is enqueued then.
     pub fn enqueue(&mut self, id: RequestId, timeout: Duration, request: &Request) -> Result<(), Failure> {
         if !self.is_private && secrets::has_password(request) {
             return Err(secrets::refusal());
@@ -330,65 +315,7 @@ impl Connection {
         let timeout = timeout - (timeout / 10).min(LONGEST_WAY_BACK);
         // 0 would select the server's default.
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX).max(1);
-        if let Request::Auth(auth) = request
-            && let Some((feature, purpose)) = feature_of_extension(auth)
-            && self.features & feature == 0
-        {
-            return Err(self.too_old_to(purpose));
-        }
-        match request {
-            Request::Range(range) if range.usage_below.is_some() && self.features & FOLDERS == 0 => {
-                return Err(self.too_old_to("report the sizes of folders"));
-            }
-            Request::Range(range) if range.with_lifetimes && self.features & LIFETIMES == 0 => {
-                let range = RangeRequest {
-                    with_lifetimes: false,
-                    ..range.clone()
-                };
-                encode_request(&mut self.outgoing, id, timeout_ms, &Request::Range(range));
-            }
-            Request::History(_) if self.features & HISTORY == 0 => {
-                return Err(self.too_old_to("list changes"));
-            }
-            Request::History(history)
-                if matches!(history.subject, HistorySubject::Changes(_)) && self.features & FOLDERS == 0 =>
-            {
-                return Err(self.too_old_to("list the changes of a prefix"));
-            }
-            Request::Auth(auth) if auth.is_about_limits() && self.features & RATE_LIMITS == 0 => {
-                return Err(self.too_old_to("have rate limits"));
-            }
-            Request::Auth(auth)
-                if matches!(**auth, AuthRequest::ChangePassword { .. })
-                    && self.features & OWN_PASSWORD == 0 =>
-            {
-                return Err(self.too_old_to("let users change their own password"));
-            }
-            Request::Backup(BackupRequest::Archive(
-                ArchiveRequest::OwnedChanges(_) | ArchiveRequest::LeasesAfter(_),
-            )) if self.features & OWNED_COSTS == 0 => {
-                return Err(self.too_old_to("list leases in pages"));
-            }
-            Request::Auth(_) if self.features & USERS == 0 => return Err(self.too_old_to("have users")),
-            Request::Roster(roster)
-                if matches!(**roster, RosterRequest::Place(_)) && self.features & STATEMENTS == 0 =>
-            {
-                return Err(self.too_old_to("prefer a leader or exchange the voters"));
-            }
-            Request::Roster(_) if self.features & ROSTER == 0 => {
-                return Err(self.too_old_to("have reservations"));
-            }
-            Request::NodeInfo | Request::RaiseClusterVersion | Request::LeaseKeys { .. }
-                if self.features & CLUSTER_VERSIONS == 0 =>
-            {
-                let message = format!(
-                    "the server at {} can apply only cluster version 1; upgrade all nodes",
-                    self.address
-                );
-                return Err(Failure::new(ErrorCode::MembershipRefused, message));
-            }
-            _ => encode_request(&mut self.outgoing, id, timeout_ms, request),
-        }
+        encode_request(&mut self.outgoing, id, timeout_ms, request);
         let body = &self.outgoing[start + FRAME_HEADER_BYTES..];
         // The server would close the connection because of a frame above its limit, and
         // other requests would fail too.
@@ -497,11 +424,11 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{HistoryRequest, KeySpan, Secret};
+    use raftkv_protocol::{AuthRequest, BASE_FEATURES, Secret};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::fake_server::{FakeServer, PATIENCE};
+    use crate::fake_server::{FakeServer, PATIENCE, client_of};
 
     #[tokio::test]
     async fn no_request_takes_a_password_to_an_untrusted_network() {
@@ -540,21 +467,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_older_server_is_not_asked_about_folders() {
+    async fn a_server_before_0_8_is_refused_at_the_first_attempt() {
         let server = FakeServer::start(|_| Vec::new()).await;
-        let mut connection = Connection::open(server.address().clone(), None, PATIENCE)
-            .await
-            .unwrap();
-        connection.features &= !FOLDERS;
-        let changes = HistoryRequest::new(HistorySubject::Changes(KeySpan::all()));
-        for request in [
-            Request::Range(RangeRequest::usage(b"")),
-            Request::History(Box::new(changes)),
-        ] {
-            let refusal = connection.enqueue(RequestId(1), PATIENCE, &request).unwrap_err();
-            assert!(refusal.message.contains("too old"), "{refusal}");
-            assert!(connection.outgoing.is_empty());
-        }
+        // It lacks one of the features of 0.8.0.
+        server.set_features(BASE_FEATURES & (BASE_FEATURES - 1));
+        let error = client_of(&[&server]).get("key").await.unwrap_err();
+        assert_eq!(error.code(), Some(ErrorCode::BadRequest));
+        assert!(error.to_string().contains("0.7 or older"), "{error}");
+        assert_eq!(server.seen().requests, 0);
+
+        server.set_features(BASE_FEATURES);
+        client_of(&[&server]).status().await.unwrap();
     }
 
     #[tokio::test]

@@ -1,32 +1,21 @@
 //! The requests of `kvctl quota`. They are no stable part of the library.
 
-use raftkv_protocol::internal::ExtensionCommand;
-use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::internal::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 use raftkv_protocol::{
-    Answer, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner, Request, SessionId,
+    Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner,
+    Request, SessionId,
 };
 
-use crate::client::Client;
-use crate::error::Error;
-use crate::extension::wrong_extension;
+use crate::client::{Client, unexpected};
+use crate::error::{Applied, Error};
 use crate::request::NO_LIMITS;
 
 impl Client {
-    /// Returns the numbers of the leases, sessions and idempotency keys of each client, and their space, if the node
-    /// reports it.
+    /// Returns the numbers of the leases, sessions and idempotency keys of each client, and their space.
     #[doc(hidden)]
-    pub async fn holdings(&self) -> Result<Vec<(Holding, Option<Occupied>)>, Error> {
-        let holdings = match self.ask_holdings(HoldingsQuestion::Occupied).await {
-            // The node is too old.
-            Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
-                self.ask_holdings(HoldingsQuestion::Totals).await
-            }
-            holdings => holdings,
-        };
-        match holdings? {
-            Holdings::Occupied(rows) => Ok(rows.into_iter().map(|(row, space)| (row, Some(space))).collect()),
-            Holdings::Totals(rows) => Ok(rows.into_iter().map(|row| (row, None)).collect()),
+    pub async fn holdings(&self) -> Result<Vec<(Holding, Occupied)>, Error> {
+        match self.ask_holdings(HoldingsQuestion::Occupied).await? {
+            Holdings::Occupied(rows) => Ok(rows),
             other => Err(wrong(other)),
         }
     }
@@ -36,7 +25,7 @@ impl Client {
     pub async fn forget_keys_of(&self, owner: Option<Owner>) -> Result<u64, Error> {
         let mut all = 0;
         loop {
-            let forget = AuthRequest::Change(ExtensionCommand::Forget(Forgetting::KeysOf(owner)).into());
+            let forget = AuthRequest::Change(AuthCommand::Forget(Forgetting::KeysOf(owner)));
             match self.holdings_after(forget).await? {
                 Holdings::Forgotten { keys, has_more: true } => all += keys,
                 Holdings::Forgotten { keys, .. } => return Ok(all + keys),
@@ -76,18 +65,22 @@ impl Client {
     }
 
     async fn ask_holdings(&self, question: HoldingsQuestion) -> Result<Holdings, Error> {
-        self.holdings_after(ExtensionRequest::Holdings(question).into())
-            .await
+        self.holdings_after(AuthRequest::Holdings(question)).await
     }
 
     async fn holdings_after(&self, request: AuthRequest) -> Result<Holdings, Error> {
-        match self.ask_extension(request).await? {
-            ExtensionAnswer::Holdings(holdings) => Ok(holdings),
-            other => Err(wrong_extension("the holdings of clients", other)),
+        const EXPECTED: &str = "the holdings of clients";
+        match self.execute(Request::Auth(Box::new(request))).await? {
+            Answer::Auth(answer) => match *answer {
+                AuthAnswer::Holdings(holdings) => Ok(holdings),
+                other => Err(unexpected(EXPECTED, &Answer::Auth(other.into()), Applied::No)),
+            },
+            other => Err(unexpected(EXPECTED, &other, Applied::No)),
         }
     }
 }
 
 fn wrong(holdings: Holdings) -> Error {
-    wrong_extension("other holdings", ExtensionAnswer::Holdings(holdings))
+    let answer = Answer::Auth(AuthAnswer::Holdings(holdings).into());
+    unexpected("other holdings", &answer, Applied::No)
 }

@@ -98,7 +98,6 @@ mod departures;
 mod endpoint;
 mod endpoints;
 mod error;
-mod extension;
 #[cfg(test)]
 #[path = "../tests/client/fake_server/mod.rs"]
 mod fake_server;

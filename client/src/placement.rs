@@ -10,7 +10,7 @@ impl Client {
     /// Stores that one of these members should lead, or without names that any may. Returns all members.
     ///
     /// # Errors
-    /// [`Error::Rejected`] if a name is no member's, or the cluster version is below 5.
+    /// [`Error::Rejected`] if a name is no member's.
     pub async fn prefer_leaders(&self, names: Vec<NodeName>) -> Result<Vec<Member>, Error> {
         self.place(Placement::Prefer(names)).await
     }

@@ -301,7 +301,7 @@ pub enum Lifetime {
     Unlimited,
     /// The key expires after this time. Zero: it is about to be deleted.
     Remaining(Duration),
-    /// The range was read without [`Range::with_lifetimes`], or the server is too old to report it.
+    /// The range was read without [`Range::with_lifetimes`].
     Unknown,
 }
 

@@ -10,17 +10,14 @@ use crate::error::{Applied, Error};
 const EXPECTED: &str = "the members and reservations";
 
 impl Client {
-    /// Returns the reservations that the first reachable endpoint knows. A node of raftkv 0.1 or 0.2 has none.
+    /// Returns the reservations that the first reachable endpoint knows.
     ///
     /// # Errors
     /// If no endpoint answers in time.
     pub async fn reservations(&self) -> Result<Vec<Reservation>, Error> {
-        match self.execute(Request::Roster(RosterRequest::List.into())).await {
-            Ok(Answer::Roster(list)) => Ok(list.map(|list| list.reservations).unwrap_or_default()),
-            Ok(other) => Err(unexpected(EXPECTED, &other, Applied::No)),
-            // The request has no arguments, so only a node that does not know it refuses it.
-            Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => Ok(Vec::new()),
-            Err(error) => Err(error),
+        match self.execute(Request::Roster(RosterRequest::List.into())).await? {
+            Answer::Roster(list) => Ok(list.map(|list| list.reservations).unwrap_or_default()),
+            other => Err(unexpected(EXPECTED, &other, Applied::No)),
         }
     }
 

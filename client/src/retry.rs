@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::internal::ExtensionRequest;
 use raftkv_protocol::{Address, Answer, AuthRequest, ErrorCode, Failure, Request, Response, ScrubCommand};
 use tokio::time::Instant;
 
@@ -39,10 +38,7 @@ impl Kind {
             | Request::RaiseClusterVersion
             | Request::Scrub(ScrubCommand::Start) => Kind::Write,
             Request::Auth(auth) if auth.is_change() => Kind::Write,
-            Request::Auth(auth) if **auth == AuthRequest::WhoAmI => Kind::Local,
-            Request::Auth(auth) if ExtensionRequest::of(auth).is_some_and(|request| request.is_local()) => {
-                Kind::Local
-            }
+            Request::Auth(auth) if matches!(**auth, AuthRequest::WhoAmI | AuthRequest::Top(_)) => Kind::Local,
             Request::Auth(_) => Kind::Read,
             Request::Roster(roster) if roster.is_change() => Kind::Write,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,

@@ -86,8 +86,8 @@ impl<'a> Set<'a> {
     /// For up to 24 hours, the same write with the same name is not applied again and returns the first result. A
     /// different write with that name is rejected with `idempotency_conflict`. The name has 1 to 255 bytes.
     ///
-    /// The cluster keeps 10 million names, with 4 GiB of names and results; before cluster version 4, 100,000 names
-    /// with 256 MiB of results. Beyond that the user with the most loses its oldest ones, and `kvctl status` shows for
+    /// The cluster keeps 10 million names, with 4 GiB of names and results.
+    /// Beyond that the user with the most loses its oldest ones, and `kvctl status` shows for
     /// how long a repetition is still safe. If the result exceeded 64 KiB, a repetition is not applied and returns
     /// [`Error::OutcomeUnknown`].
     pub fn idempotency_key<K>(mut self, key: impl IntoBytes<K>) -> Set<'a> {

@@ -271,9 +271,7 @@ impl Operation {
 /// Transaction: conditions, and operations that run at one revision. A transaction can put each key only
 /// once. If it is rejected, nothing is changed.
 ///
-/// Conditions and reads can cover ranges of any size. At cluster version 1, all its ranges together can contain
-/// at most [`MAX_TXN_KEYS`](crate::MAX_TXN_KEYS) keys, whichever branch runs; otherwise it is rejected with
-/// `too_large`.
+/// Conditions and reads can cover ranges of any size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     checks: Vec<Check>,
@@ -409,7 +407,7 @@ impl Client {
     /// result has no results of operations.
     ///
     /// # Errors
-    /// [`Error::Rejected`] if the client is no administrator, if the cluster version is below 2, if the
+    /// [`Error::Rejected`] if the client is no administrator, if the
     /// transaction has guards, or as for [`Client::transact`]. Nothing is changed then.
     pub async fn import(&self, floor: Revision, transaction: Transaction) -> Result<TxnResult, Error> {
         if !transaction.guards.is_empty() {

@@ -101,7 +101,7 @@ fn judge(answer: &str, has_ended: bool) -> Option<Result<(), String>> {
         (Some("400" | "403" | "503"), Some((sentence, _))) => Err(sentence.to_owned()),
         (Some(code), _) if code.starts_with('5') => Err(format!("it answered {status}")),
         _ => Err(format!(
-            "it answered {status} to the upgrade to raftkv's protocol: it is not raftkv 0.3 or later, or a proxy \
+            "it answered {status} to the upgrade to raftkv's protocol: it is not a current raftkv, or a proxy \
              removes the header field Upgrade; use HOST:PORT of the server's --listen instead"
         )),
     })
@@ -167,7 +167,7 @@ mod tests {
             refusal("HTTP/1.1 502 Bad Gateway\r\n\r\n<html>"),
             "it answered 502 Bad Gateway"
         );
-        assert!(refusal("HTTP/1.1 404 Not Found\r\n\r\n").contains("not raftkv 0.3 or later"));
+        assert!(refusal("HTTP/1.1 404 Not Found\r\n\r\n").contains("not a current raftkv"));
         assert!(refusal("\x15\x03\x03").contains("did not answer in HTTP"));
     }
 }

@@ -75,8 +75,7 @@ impl<'a> UsageRead<'a> {
     /// Counts the keys. The time-out of the client applies to each page.
     ///
     /// # Errors
-    /// [`Error::Rejected`] with `bad_request` if the server is older than 0.3; else the same as
-    /// [`Range::page`](crate::Range::page).
+    /// The same as [`Range::page`](crate::Range::page).
     pub async fn read(self) -> Result<Usage, Error> {
         self.read_with_progress(|_| {}).await
     }

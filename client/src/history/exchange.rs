@@ -53,6 +53,6 @@ impl Client {
             request_bytes: Limits::default().for_values_of(value_bytes).request_bytes,
             ..NO_LIMITS
         };
-        Ok(UndoCapacity::new(node.cluster_version, limits))
+        Ok(UndoCapacity::new(limits))
     }
 }

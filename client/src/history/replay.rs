@@ -11,7 +11,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::ConditionFailed`] if the store is not at the revision that the step follows. [`Error::Rejected`] if
-    /// the client is no administrator, if the cluster version is below 2, or if the step is not possible now.
+    /// the client is no administrator, or if the step is not possible now.
     pub async fn replay(&self, step: Replay<'_>) -> Result<TxnResult, Error> {
         match write(self, &Command::Replay(step)).await? {
             Answer::Txn(result) => Ok(result),

@@ -59,6 +59,7 @@ pub(crate) struct FakeServer {
 struct Shared {
     script: Mutex<Box<Script>>,
     status: Mutex<Status>,
+    features: Mutex<u64>,
     seen: Mutex<Seen>,
     /// Messages that are sent to all connections without a request.
     said: broadcast::Sender<(RequestId, Result<Answer, Failure>)>,
@@ -105,6 +106,7 @@ impl FakeServer {
         let shared = Arc::new(Shared {
             script: Mutex::new(Box::new(script)),
             status: Mutex::new(status("fake")),
+            features: Mutex::new(KNOWN_FEATURES),
             seen: Mutex::default(),
             said: broadcast::channel(1024).0,
         });
@@ -128,6 +130,12 @@ impl FakeServer {
     pub(crate) fn say(&self, watch: RequestId, part: Result<Answer, Failure>) {
         // An error means that there is no connection.
         drop(self.shared.said.send((watch, part)));
+    }
+
+    /// Sets the feature bits of later handshakes.
+    #[allow(dead_code, reason = "only the unit tests of the library call it")]
+    pub(crate) fn set_features(&self, features: u64) {
+        *self.shared.features.lock().unwrap() = features;
     }
 
     /// Changes the answer to `Status`.
@@ -218,7 +226,7 @@ async fn serve(mut stream: TcpStream, shared: Arc<Shared>) -> Option<()> {
     let hello = decode_hello(&next_frame(&mut stream, &mut decoder, &mut buffer).await?).expect("a hello");
     let listener = Listener {
         versions: PROTOCOL_VERSIONS,
-        features: KNOWN_FEATURES,
+        features: *shared.features.lock().unwrap(),
         cluster: Some(ClusterId(7)),
         node: NodeId(1),
         epoch: HistoryEpoch(1),

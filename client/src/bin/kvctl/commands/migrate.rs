@@ -49,7 +49,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 ///
 /// The command runs until it is interrupted, and the next run continues from there. To switch, stop the
 /// clients of etcd, interrupt the command, and run it with --finish. Then give the clients the new address. The
-/// command needs an administrator and cluster version 2.
+/// command needs an administrator.
 ///
 /// A cluster that was never written takes all keys with their revisions, history and users, and refuses other
 /// writes until --finish or --abandon. Otherwise, and for a prefix, the keys get new revisions above those of

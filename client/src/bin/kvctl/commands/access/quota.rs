@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use raftkv_client::{Client, Error, LeaseId};
 use raftkv_protocol::internal::{Holding, Occupied};
-use raftkv_protocol::{Command, ErrorCode, Owner};
+use raftkv_protocol::{Command, Owner};
 use serde_json::json;
 
 use super::auth::{listing, name};
@@ -75,36 +75,29 @@ fn owner_of(label: &str) -> Owner {
     owner.unwrap_or_else(|| Owner::of(label))
 }
 
-fn print(format: Format, holdings: &[(Holding, Option<Occupied>)]) -> Result<Outcome, Trouble> {
+fn print(format: Format, holdings: &[(Holding, Occupied)]) -> Result<Outcome, Trouble> {
     let format = match format {
         // Three bare numbers tell a person nothing.
         Format::Text if io::stdout().is_terminal() => Format::Table,
         _ => format,
     };
-    let sizes = |space: &Option<Occupied>| {
-        [
-            space.map(|space| space.answer_bytes),
-            space.map(|space| space.leased_bytes),
-        ]
-    };
-    let row = |(one, space): &(Holding, Option<Occupied>)| {
+    let row = |(one, space): &(Holding, Occupied)| {
         let mut row = vec![name(label(one).as_deref().unwrap_or(NOBODY))];
         row.extend([one.leases, one.sessions, one.idempotency_keys].map(|number| number.to_string()));
         // Scripts read the lines of the text format, so those keep their fields.
         if format == Format::Table {
-            row.extend(sizes(space).map(|bytes| bytes.map_or("-".to_owned(), output::size)));
+            row.extend([space.answer_bytes, space.leased_bytes].map(output::size));
         }
         row
     };
-    let object = |(one, space): &(Holding, Option<Occupied>)| {
-        let [answer_bytes, leased_bytes] = sizes(space);
+    let object = |(one, space): &(Holding, Occupied)| {
         json!({
             "name": label(one),
             "leases": one.leases,
             "sessions": one.sessions,
             "idempotency_keys": one.idempotency_keys,
-            "answer_bytes": answer_bytes,
-            "leased_key_bytes": leased_bytes,
+            "answer_bytes": space.answer_bytes,
+            "leased_key_bytes": space.leased_bytes,
         })
     };
     listing(
@@ -127,14 +120,7 @@ async fn release(client: &Client, owner: Option<Owner>, format: Format) -> Resul
         Some(owner) => end_leases_and_sessions(client, owner).await?,
         None => (0, 0, 0),
     };
-    let keys = match client.forget_keys_of(owner).await {
-        // The node is too old, or the cluster version too low.
-        Err(Error::Rejected(failure)) if failure.code == ErrorCode::BadRequest => {
-            eprintln!("kvctl: idempotency keys stay: {}", failure.message);
-            0
-        }
-        keys => keys?,
-    };
+    let keys = client.forget_keys_of(owner).await?;
     if leases + sessions == 0 && keys == 0 {
         eprintln!(
             "kvctl: nothing is charged to this name; `kvctl quota list` shows the names that hold something"

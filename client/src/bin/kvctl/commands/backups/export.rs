@@ -14,7 +14,6 @@ use serde_json::json;
 use super::archive::confirm_outside_data;
 use crate::connection::Options;
 use crate::connection::rights::readable_parts;
-use crate::input::confirm;
 use crate::outcome::{Outcome, Trouble, counted};
 use crate::output::copy::Copy;
 use crate::output::{self, progress, spans};
@@ -48,7 +47,7 @@ pub(crate) struct Export {
     /// Export the state right after this revision, if history still holds it
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) at_revision: Option<u64>,
-    /// Also write into a data directory, or export from a server without times to live
+    /// Also write into a data directory
     #[arg(long)]
     force: bool,
 }
@@ -97,11 +96,6 @@ impl Export {
         let mut listing = self.range(client, options).with_lifetimes().stream();
         // The file is created only when the cluster has answered.
         let mut next = listing.next_with_lifetime().await.transpose()?;
-        if matches!(next, Some((_, Lifetime::Unknown))) && !self.force {
-            let doubt =
-                "the server is too old to report times to live, so an import would make all keys permanent";
-            bar.suspend(|| confirm::doubtful_change(doubt))?;
-        }
         let at = listing.at().unwrap_or_default();
         let mut copy = Copy::open(self.file.as_deref())?;
         copy.push(&first_line(at, self.prefix.as_encoded_bytes()))?;

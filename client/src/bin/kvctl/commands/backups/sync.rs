@@ -11,9 +11,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftkv_client::{
-    Check, Client, ErrorCode, KeySpan, Lifetime, Relation, Revision, Revisions, Target, Transaction,
-};
+use raftkv_client::{Check, Client, ErrorCode, KeySpan, Relation, Revision, Revisions, Target, Transaction};
 
 use self::error::SyncError;
 use self::plan::{Plan, Surplus};
@@ -169,11 +167,6 @@ impl SyncArguments {
         };
         let (mut listing, mut plan) = (range.stream(), Plan::default());
         while let Some(stored) = listing.next_with_lifetime().await.transpose()? {
-            if stored.1 == Lifetime::Unknown {
-                return Err(Trouble::Usage(
-                    "the server is too old to report times to live: upgrade it",
-                ));
-            }
             plan.compare(source, stored, surplus);
         }
         plan.revision = listing.at().unwrap_or_default();

@@ -9,7 +9,6 @@ use raftkv_protocol::{MAX_TOP_DEPTH, MAX_TOP_ROWS};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
-use crate::connection::each::ask_members;
 use crate::outcome::{Outcome, Trouble};
 use crate::output::escape::escaped;
 use crate::output::limits::InForce;
@@ -65,7 +64,7 @@ impl TopArguments {
             return Err(Trouble::Usage("--depth needs --by prefix"));
         }
         let client = options.client_with_time(LEAST_TIMEOUT)?;
-        let top = self.sample(&client, options).await?;
+        let top = self.sample(&client).await?;
         let limits = limits_beside(&top, &client).await;
         if options.output == Format::Json {
             output::write(&output::document(&limits.added_to(document(&top))))?;
@@ -77,19 +76,13 @@ impl TopArguments {
             tokio::select! {
                 biased;
                 heard = signals::interrupt() => heard.map_err(Trouble::Runtime)?,
-                ended = self.refresh(top, limits, &client, options) => ended?,
+                ended = self.refresh(top, limits, &client) => ended?,
             }
         }
         Ok(Outcome::Done)
     }
 
-    async fn refresh(
-        &self,
-        mut top: Top,
-        mut limits: InForce,
-        client: &Client,
-        options: &Options,
-    ) -> Result<(), Trouble> {
+    async fn refresh(&self, mut top: Top, mut limits: InForce, client: &Client) -> Result<(), Trouble> {
         loop {
             let remarks: String = remarks(&top)
                 .chain(limits.remarks())
@@ -97,7 +90,7 @@ impl TopArguments {
                 .collect();
             output::write(&[CLEAR_SCREEN, remarks.as_bytes(), &table(&top, self.by)].concat())?;
             top = loop {
-                let error = match self.sample(client, options).await {
+                let error = match self.sample(client).await {
                     Ok(top) => break top,
                     Err(error) if error.code() == Some(ErrorCode::PermissionDenied) => {
                         return Err(error.into());
@@ -113,7 +106,7 @@ impl TopArguments {
         }
     }
 
-    async fn sample(&self, client: &Client, options: &Options) -> Result<Top, Error> {
+    async fn sample(&self, client: &Client) -> Result<Top, Error> {
         let grouping = match self.by {
             By::User => Grouping::User,
             By::Address => Grouping::Address,
@@ -121,16 +114,7 @@ impl TopArguments {
                 depth: self.depth.unwrap_or(2),
             },
         };
-        let mut top = match client.top(grouping).await {
-            // The endpoint is too old. During an upgrade another member can answer.
-            Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
-                let members = client.checked_status().await?.members;
-                let answers = ask_members(options, &members, |node| async move { node.top(grouping).await });
-                let mut answers = answers.await?.into_iter();
-                answers.find_map(|answer| answer.outcome.ok()).ok_or(error)?
-            }
-            outcome => outcome?,
-        };
+        let mut top = client.top(grouping).await?;
         top.rows.truncate(self.limit.into());
         Ok(top)
     }

@@ -19,7 +19,7 @@ use crate::output::{self, Format, advice, progress};
 ///
 /// Prints the revision of the deletion. Several keys are deleted at one revision; missing ones are reported,
 /// and the exit code is 1 only if none existed. With --prefix, --from or --to all keys of the range are deleted
-/// at one revision, 4,000,000 keys at most (10,000 at cluster version 1); --in-portions deletes more. The command that
+/// at one revision, 4,000,000 keys at most; --in-portions deletes more. The command that
 /// takes back the deletion of several keys follows on standard error.
 ///
 /// Example: kvctl delete --prefix session/

@@ -42,7 +42,7 @@ impl Records {
 
     pub(crate) async fn push(&mut self, kv: &KeyValue, lifetime: Lifetime) -> Result<Reader, Trouble> {
         let lifetime = self.lease_time(kv).await.unwrap_or(lifetime);
-        let ttl = self.with_ttl.then(|| ttl_text(kv, lifetime)).transpose()?;
+        let ttl = self.with_ttl.then(|| ttl_text(kv, lifetime));
         let part = match (self.format, ttl) {
             (Format::Text, None) => output::line(kv, self.shape),
             (Format::Text, Some(ttl)) => {
@@ -100,16 +100,13 @@ impl Records {
 }
 
 /// Formats the remaining time in whole seconds, rounded up.
-fn ttl_text(kv: &KeyValue, lifetime: Lifetime) -> Result<String, Trouble> {
+fn ttl_text(kv: &KeyValue, lifetime: Lifetime) -> String {
     match lifetime {
         Lifetime::Remaining(remaining) => {
             let kind = if kv.record.lease.is_some() { "lease:" } else { "" };
-            Ok(format!("{kind}{}s", remaining.as_millis().div_ceil(1000)))
+            format!("{kind}{}s", remaining.as_millis().div_ceil(1000))
         }
-        Lifetime::Unlimited if kv.record.lease.is_some() => Ok("lease".to_owned()),
-        Lifetime::Unlimited => Ok("-".to_owned()),
-        Lifetime::Unknown => Err(Trouble::Usage(
-            "the server is too old to report times to live: upgrade it, or omit --with-ttl",
-        )),
+        Lifetime::Unlimited | Lifetime::Unknown if kv.record.lease.is_some() => "lease".to_owned(),
+        Lifetime::Unlimited | Lifetime::Unknown => "-".to_owned(),
     }
 }

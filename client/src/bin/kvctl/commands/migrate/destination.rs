@@ -8,7 +8,6 @@ use raftkv_client::{
     Transaction,
 };
 use raftkv_etcd::messages::KeyValue;
-use raftkv_protocol::internal::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::MigrationError;
@@ -252,16 +251,9 @@ impl Destination {
 }
 
 /// Adds the remedy to the refusal of a write.
-fn explained(mut error: Error) -> Trouble {
-    if let Error::Rejected(failure) = &mut error {
-        match failure.code {
-            ErrorCode::LeaseNotFound => return MigrationError::LeaseEnded.into(),
-            // Older nodes cannot decode the command.
-            ErrorCode::BadRequest if Reason::of(failure) != Some(Reason::VersionTooLow) => {
-                failure.message += "; a migration needs version 0.3 or later on all nodes"
-            }
-            _ => {}
-        }
+fn explained(error: Error) -> Trouble {
+    match error.code() {
+        Some(ErrorCode::LeaseNotFound) => MigrationError::LeaseEnded.into(),
+        _ => error.into(),
     }
-    error.into()
 }
