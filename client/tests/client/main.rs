@@ -5,13 +5,14 @@
 )]
 
 mod behaviour;
+#[cfg(all(unix, feature = "json"))]
+mod examples_0_8;
 mod fake_server;
 mod misuse;
 mod options;
 #[cfg(feature = "cli")]
 mod programs;
 mod ranges;
-mod released;
 mod runtimes;
 mod services;
 mod stopping;

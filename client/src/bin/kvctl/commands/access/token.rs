@@ -52,9 +52,6 @@ enum Action {
     },
     /// Print a random token and its line, only for nodes with a file of --access. No server is contacted
     ForAccessFile(FileToken),
-    /// Former name of for-access-file
-    #[command(hide = true)]
-    Create(FileToken),
 }
 
 #[derive(Args, Debug)]
@@ -70,20 +67,13 @@ struct FileToken {
 impl TokenArguments {
     /// Reports whether the command contacts no server.
     pub(crate) fn is_local(&self) -> bool {
-        matches!(self.action, Action::ForAccessFile(_) | Action::Create(_))
+        matches!(self.action, Action::ForAccessFile(_))
     }
 
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
         let auth = || options.client().map(|client| client.auth());
         match &self.action {
             Action::ForAccessFile(FileToken { name, expires }) => create(options, name, *expires),
-            Action::Create(FileToken { name, expires }) => {
-                eprintln!(
-                    "kvctl: the cluster does not know this token, which is only for a file of --access. The command \
-                     is now named `token for-access-file`. For a user of the cluster, run: kvctl token issue {name}"
-                );
-                create(options, name, *expires)
-            }
             Action::Issue {
                 holder,
                 name,
