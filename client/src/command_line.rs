@@ -18,7 +18,6 @@ pub use self::deleting::{delete_in_portions, delete_with_progress};
 pub use self::parsing::{parse, parse_line, with_layout};
 use crate::connection::{Connection, ConnectionError, Opening, TRUSTED_NETWORK_VARIABLE, Trust};
 pub use crate::home::described as described_clusters;
-pub use crate::text_input::without_mark;
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
 use crate::url::Url;
 use crate::{ClientBuilder, Error};

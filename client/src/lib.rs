@@ -129,7 +129,6 @@ mod silence;
 mod target;
 #[cfg(unix)]
 pub mod testing;
-mod text_input;
 mod token;
 mod top;
 mod txn;

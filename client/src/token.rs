@@ -8,11 +8,11 @@ use std::sync::{Mutex, PoisonError};
 
 use raftkv_protocol::internal::Reason;
 use raftkv_protocol::{ErrorCode, Failure, RejectionCode};
+use raftkv_tls::text;
 use raftkv_tls::token::{MAX_TOKEN_BYTES, Token, TokenError};
 
 use crate::connection::ConnectionError;
 use crate::error::Error;
-use crate::text_input::without_mark;
 
 /// Environment variables with a token, and with the path of a token file.
 pub(crate) const TOKEN_VARIABLE: &str = "KVCTL_TOKEN";
@@ -120,8 +120,7 @@ fn read(path: &Path) -> io::Result<Token> {
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(READ_BYTES).read_to_end(&mut bytes)?;
-    let text = without_mark(&bytes).map_err(io::Error::other)?;
-    String::from_utf8_lossy(text).parse().map_err(io::Error::other)
+    text::decode(&bytes)?.parse().map_err(io::Error::other)
 }
 
 #[cfg(test)]

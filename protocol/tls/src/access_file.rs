@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use percent_encoding::percent_decode_str;
 
+use crate::text::decode;
 use crate::token::{Expiry, TOKEN_PREFIX, TokenError, TokenHash};
 
 /// Content of an access file. The empty prefix stands for all keys.
@@ -61,7 +62,7 @@ impl AccessList {
     /// # Errors
     /// The number of the first invalid line, and the reason.
     pub fn parse(bytes: &[u8]) -> Result<AccessList, (usize, String)> {
-        text(bytes).and_then(parse)
+        parse(decode(bytes).map_err(|error| (error.line(), error.to_string()))?)
     }
 }
 
@@ -69,7 +70,7 @@ impl AccessList {
 /// descriptions without content of the file.
 #[must_use]
 pub fn doubtful_lines(text: &str) -> Vec<(usize, &'static str)> {
-    let lines = text.trim_start_matches('\u{feff}').lines();
+    let lines = lines(text);
     let with_permissions = lines.clone().filter(|line| words(line).nth(1) != Some("token"));
     let names = with_permissions.filter_map(|line| words(line).next()).collect();
     (1..)
@@ -82,27 +83,16 @@ pub fn doubtful_lines(text: &str) -> Vec<(usize, &'static str)> {
 #[doc(hidden)]
 #[must_use]
 pub fn common_lines(old: &str, new: &str) -> String {
-    let [old, new] = [old, new].map(|text| text.trim_start_matches('\u{feff}').lines());
+    let [old, new] = [old, new].map(lines);
     let present: BTreeSet<Vec<&str>> = new.map(|line| words(line).collect()).collect();
     old.filter(|line| present.contains(&words(line).collect::<Vec<_>>()))
         .flat_map(|line| [line, "\n"])
         .collect()
 }
 
-fn text(bytes: &[u8]) -> Result<&str, (usize, String)> {
-    str::from_utf8(bytes).map_err(|error| {
-        let line = 1 + bytes[..error.valid_up_to()]
-            .iter()
-            .filter(|byte| **byte == b'\n')
-            .count();
-        let is_utf_16 = bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff");
-        let coding = if is_utf_16 {
-            "UTF-16 text"
-        } else {
-            "not UTF-8 text"
-        };
-        (line, format!("it is {coding}: save the file as UTF-8"))
-    })
+/// The lines of a text that may still have its byte-order mark.
+fn lines(text: &str) -> std::str::Lines<'_> {
+    decode(text.as_bytes()).unwrap_or(text).lines()
 }
 
 /// Words of a line without its comment.
@@ -111,8 +101,6 @@ fn words(line: &str) -> impl Iterator<Item = &str> {
 }
 
 fn parse(text: &str) -> Result<AccessList, (usize, String)> {
-    // Some editors write a byte order mark.
-    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut list = AccessList {
         lines: text.lines().count(),
         ..AccessList::default()

@@ -15,6 +15,8 @@ use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
 use aws_lc_rs::digest::{SHA256, digest};
 use thiserror::Error;
 
+use crate::text::without_mark;
+
 const MAGIC: &[u8] = b"age-encryption.org/";
 const ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 const SECRET_PREFIX: &str = "AGE-SECRET-KEY-";
@@ -168,8 +170,9 @@ impl SecretKeys {
         } else if content.len() as u64 > LONGEST_KEY_FILE {
             return Err(format!("is larger than 1 MiB: {ADVICE}"));
         }
+        let content = without_mark(content).map_err(|error| format!("cannot be read: {error}"))?;
         let (text, before) = (String::from_utf8_lossy(content), self.0.len());
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
+        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if let Ok(key) = line.parse::<x25519::Identity>() {
                 self.0.push(Box::new(key));
             } else if let Ok(key) = line.parse::<pq::Identity>() {

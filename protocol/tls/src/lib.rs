@@ -8,6 +8,7 @@
 //! - [`Addresses`]: the addresses of a host, with concurrent connection attempts.
 //! - [`token`]: secrets that identify clients without a certificate.
 //! - [`access_file`]: the syntax of the file that lists permissions and tokens.
+//! - [`text`]: the encoding of the text files that users write.
 //! - `session`: the part of TLS that needs no socket; received bytes go in, bytes to send come out.
 //! - `encryption` (a feature): backups in the format of `age`.
 //! - `mint` (a feature): creates certificates for clusters without their own certificate authority.
@@ -34,6 +35,7 @@ mod session;
 mod settings;
 mod stand_in;
 mod stream;
+pub mod text;
 pub mod token;
 
 /// Items that only the crates of raftkv use. This module is unstable: any release can change its interface.

@@ -36,8 +36,6 @@ const RESCUE_FILE: &str = "root.password";
 /// Time after its last change for which the file counts.
 const RESCUE_TIME: Duration = Duration::from_secs(3600);
 const MIN_RESCUE_BYTES: usize = 16;
-/// Mark that some editors put before UTF-8 text.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Interval between log lines about an unusable file. A client can repeat its password at any rate.
 const RESCUE_WARNING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -336,10 +334,7 @@ fn matches_file(path: &Path, password: &[u8]) -> io::Result<bool> {
     file.take(1024).read_to_end(&mut content)?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, RESCUE_FILE.as_bytes());
     let matches = |text: &[u8]| hmac::verify(&key, password, hmac::sign(&key, text).as_ref()).is_ok();
-    let text = content
-        .strip_prefix(BYTE_ORDER_MARK)
-        .unwrap_or(&content)
-        .trim_ascii();
+    let text = raftkv_tls::text::without_mark(&content)?.trim_ascii();
     match password_doubt(&String::from_utf8_lossy(text)) {
         Some(doubt) => Err(io::Error::other(format!(
             "the whole file is the password, and it {doubt}: write only the password into it, as UTF-8"

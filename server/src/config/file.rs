@@ -55,18 +55,16 @@ pub(super) fn read(path: &Path, definitions: &[Arg]) -> Result<Vec<Setting>, Set
 pub(super) fn read_text(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(MAX_BYTES + 1).read_to_end(&mut bytes)?;
-    let problem = if bytes.len() as u64 > MAX_BYTES {
-        "the file is larger than 1 MiB"
-    } else if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [1..=0x7f, 0, ..] | [0, 1..=0x7f, ..] = bytes[..] {
-        "it is UTF-16 text: save the file as UTF-8"
-    } else if bytes.contains(&b'\r') && !bytes.contains(&b'\n') {
-        "the lines end in CR alone: save the file with LF or CRLF"
-    } else if let Ok(text) = String::from_utf8(bytes) {
-        return Ok(text);
-    } else {
-        "it is not UTF-8 text: save the file as UTF-8"
-    };
-    Err(io::Error::other(problem))
+    if bytes.len() as u64 > MAX_BYTES {
+        return Err(io::Error::other("the file is larger than 1 MiB"));
+    }
+    let text = raftkv_tls::text::decode(&bytes)?;
+    if text.contains('\r') && !text.contains('\n') {
+        return Err(io::Error::other(
+            "the lines end in CR alone: save the file with LF or CRLF",
+        ));
+    }
+    Ok(text.to_owned())
 }
 
 /// Converts a TOML value to the values of a flag.

@@ -1,10 +1,9 @@
 //! Checks of a JSON body before it is parsed. They recognize what editors, shells and HTTP clients often send
 //! instead of plain JSON.
 
-use super::error::HttpError;
+use raftkv_tls::text::without_mark;
 
-/// The byte-order mark that some editors and Windows PowerShell write before UTF-8.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+use super::error::HttpError;
 
 /// The body without a byte-order mark.
 ///
@@ -12,14 +11,11 @@ const MARK: &[u8] = b"\xef\xbb\xbf";
 /// If the body is empty, UTF-16 or form data, which a parser would not name. `example` is a correct body for
 /// the message.
 pub(super) fn json_text<'b>(body: &'b [u8], example: &str) -> Result<&'b [u8], HttpError> {
-    let body = body.strip_prefix(MARK).unwrap_or(body);
-    let cause = match body.trim_ascii() {
-        [] => "the body is empty",
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..] => {
-            "the body is UTF-16 text; JSON is UTF-8 (in Windows PowerShell: -Encoding utf8)"
-        }
-        text if is_form_data(text) => "the body is form data",
-        _ => return Ok(body),
+    let cause = match without_mark(body) {
+        Err(_) => "the body is UTF-16 text; JSON is UTF-8 (in Windows PowerShell: -Encoding utf8)",
+        Ok(text) if text.trim_ascii().is_empty() => "the body is empty",
+        Ok(text) if is_form_data(text.trim_ascii()) => "the body is form data",
+        Ok(text) => return Ok(text),
     };
     Err(HttpError::bad_request(format!(
         "{cause}: send JSON such as {example}"

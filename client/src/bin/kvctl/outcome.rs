@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raftkv_client::{Applied, AuthError, AuthFailure, Error, ErrorCode, LeaseId, UnknownReason};
 use raftkv_tls::mint::MintError;
+use raftkv_tls::text::TextError;
 use raftkv_tls::token::TokenError;
 use thiserror::Error;
 
@@ -89,7 +90,7 @@ pub(crate) enum Trouble {
     #[error("no transaction: give a file, or the text on standard input; see kvctl txn --help")]
     NoTransaction,
     #[error("cannot read the transaction: {0}")]
-    Encoding(&'static str),
+    Encoding(TextError),
     #[error("{source}; use --in-portions to delete them in several steps, each at its own revision")]
     TooManyKeys { source: Error },
     #[error("you may not read all of these keys, and an export leaves none out; you can export {prefixes}")]

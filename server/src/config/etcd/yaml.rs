@@ -60,7 +60,6 @@ pub(super) fn read(path: &Path) -> Result<Given, InvalidEtcdSetting> {
 }
 
 fn parse(text: &str) -> Result<Given, String> {
-    let text = text.trim_start_matches('\u{feff}');
     let tree = Tree::parse(text).map_err(|error| format!("invalid YAML: {error}"))?;
     let mut file = File {
         tree: &tree,

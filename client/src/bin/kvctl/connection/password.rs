@@ -11,9 +11,9 @@ use std::sync::OnceLock;
 use clap::Args;
 use console::Term;
 use raftkv_cli::password_doubt;
-use raftkv_client::command_line::without_mark;
 use raftkv_client::{Client, ClientBuilder};
 use raftkv_protocol::{MAX_PASSWORD_BYTES, Secret};
+use raftkv_tls::text::decode;
 
 use crate::input::confirm;
 use crate::outcome::Trouble;
@@ -275,8 +275,7 @@ fn line_of(mut reader: impl BufRead) -> io::Result<(String, bool)> {
     let has_more = later.any(|byte| !byte.is_ascii_whitespace());
     let mut line = Vec::new();
     Read::take(reader, LINE_BYTES).read_until(b'\n', &mut line)?;
-    let text = str::from_utf8(without_mark(&line).map_err(io::Error::other)?)
-        .map_err(|_| io::Error::other("the password is not UTF-8 text"))?;
+    let text = decode(&line)?;
     Ok((text.trim_end_matches(['\n', '\r']).to_owned(), has_more))
 }
 

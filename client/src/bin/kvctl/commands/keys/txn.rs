@@ -8,9 +8,9 @@ use std::io::{self, IsTerminal, Read};
 use std::path::PathBuf;
 
 use clap::Args;
-use raftkv_client::command_line::without_mark;
 use raftkv_client::{KeyValue, OpResult, Revision, Shape, TxnResult};
 use raftkv_protocol::internal::written_revision;
+use raftkv_tls::text::without_mark;
 use serde_json::{Map, Value, json};
 
 use self::grammar::Doubt;

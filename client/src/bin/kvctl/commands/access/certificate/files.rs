@@ -55,7 +55,8 @@ pub(super) fn exists(path: &Path) -> bool {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, Trouble> {
-    std::fs::read_to_string(path).map_err(|source| Trouble::ReadLines {
+    let text = std::fs::read(path).and_then(|bytes| Ok(raftkv_tls::text::decode(&bytes)?.to_owned()));
+    text.map_err(|source| Trouble::ReadLines {
         path: path.to_owned(),
         source,
     })

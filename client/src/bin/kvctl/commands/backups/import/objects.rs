@@ -5,8 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::io::{self, BufReader, Read};
 
-use raftkv_client::command_line::without_mark;
 use raftkv_protocol::MAX_VALUE_BYTES;
+use raftkv_tls::text::without_mark;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -51,10 +51,7 @@ pub(super) enum Unreadable {
 pub(super) fn read(mut input: impl Read, take: impl FnMut(Object) -> bool) -> Result<(), Unreadable> {
     let mut start = Vec::new();
     input.by_ref().take(4).read_to_end(&mut start)?;
-    let start = text_start(&start).map_err(|reason| Unreadable::Invalid {
-        line: 1,
-        reason: reason.to_owned(),
-    })?;
+    let start = text_start(&start).map_err(|reason| Unreadable::Invalid { line: 1, reason })?;
     let (position, take, is_stopped) = (Position::default(), RefCell::new(take), Cell::new(false));
     let input = Measured::new(BufReader::new(start.chain(input)), &position);
     let mut json = serde_json::Deserializer::from_reader(input);
@@ -91,15 +88,16 @@ pub(super) fn read(mut input: impl Read, take: impl FnMut(Object) -> bool) -> Re
 }
 
 /// Returns the first bytes of an input without a byte-order mark, or says what else the input is.
-fn text_start(start: &[u8]) -> Result<&[u8], &'static str> {
-    match without_mark(start)? {
-        [0x1f, 0x8b, ..] => Err("it is compressed; pipe it through `gzip -dc`"),
-        [0x28, 0xb5, 0x2f, 0xfd] => Err("it is compressed; pipe it through `zstd -dc`"),
+fn text_start(start: &[u8]) -> Result<&[u8], String> {
+    let reason = match without_mark(start).map_err(|error| error.to_string())? {
+        [0x1f, 0x8b, ..] => "it is compressed; pipe it through `gzip -dc`",
+        [0x28, 0xb5, 0x2f, 0xfd] => "it is compressed; pipe it through `zstd -dc`",
         start if start.contains(&0) => {
-            Err("it is not text; to read a file written by `kvctl backup`, use `raftkv restore`")
+            "it is not text; to read a file written by `kvctl backup`, use `raftkv restore`"
         }
-        start => Ok(start),
-    }
+        start => return Ok(start),
+    };
+    Err(reason.to_owned())
 }
 
 impl From<io::Error> for Unreadable {
