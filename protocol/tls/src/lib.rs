@@ -6,6 +6,7 @@
 //! - [`EtcdRules`]: the settings of etcd that select certificates.
 //! - [`Stream`]: a plain or TLS connection with non-blocking reads and writes.
 //! - [`Addresses`]: the addresses of a host, with concurrent connection attempts.
+//! - [`names`]: lookups of host names, with the last good answer for each.
 //! - [`token`]: secrets that identify clients without a certificate.
 //! - [`access_file`]: the syntax of the file that lists permissions and tokens.
 //! - [`text`]: the encoding of the text files that users write.
@@ -26,6 +27,7 @@ mod files;
 mod holder;
 #[cfg(feature = "mint")]
 pub mod mint;
+pub mod names;
 mod pem;
 mod provider;
 mod read_size;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::{Address, ConnectionContext, Foreign, FrameError, NodeId, RejectionCode, Speaker};
+use raftkv_tls::names::{FRESH_TIMEOUT, HeldName, NameCache, WhenRemoved};
 use raftkv_tls::{HandshakeError as TlsFailure, RESOLUTION_TIMEOUT, Stream};
 use tokio::net::TcpStream;
 
 use super::arrival::Stray;
 use super::handshake::{self, HandshakeError, Incoming};
-use super::names::{Name, Names};
 use super::node_context::NodeContext;
 use super::socket;
 use super::tls::Trust;
@@ -28,7 +28,7 @@ const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(crate) struct Dialer {
     context: Arc<NodeContext>,
-    names: Names,
+    names: NameCache,
     last_refusal: RefCell<Option<Instant>>,
     /// Counters that all connections to peers share.
     pub(super) traffic: Rc<RefCell<PeerTraffic>>,
@@ -54,7 +54,7 @@ impl Dialer {
     pub(crate) fn new(context: Arc<NodeContext>) -> Dialer {
         Dialer {
             context,
-            names: Names::new(),
+            names: NameCache::new(WhenRemoved::Keep),
             last_refusal: RefCell::default(),
             traffic: Rc::default(),
         }
@@ -65,8 +65,8 @@ impl Dialer {
     }
 
     /// Keeps the last good answer for a host name while the result exists.
-    pub(super) fn hold_name(&self, address: &Address) -> Rc<Name> {
-        self.names.hold(address)
+    pub(super) fn hold_name(&self, address: &Address) -> HeldName {
+        self.names.hold(&address.0)
     }
 
     /// Connects to any node at the address. `arrival.rs` decides whether the connection stays.
@@ -85,7 +85,7 @@ impl Dialer {
 
     /// Notes that a connection has ended because of the node that it reached.
     pub(super) fn strayed(&self, address: &Address, resolved: SocketAddr, stray: Stray) {
-        self.names.pass_over(address, resolved);
+        self.names.pass_over(&address.0, resolved);
         self.log_failure(address, &stray.into());
     }
 
@@ -96,8 +96,9 @@ impl Dialer {
         speaker: Speaker,
         resolution_timeout: Duration,
     ) -> Result<Dialled, HandshakeError> {
-        let addresses = self.names.addresses(address, resolution_timeout).await;
-        let addresses = addresses.map_err(HandshakeError::Name)?;
+        let fresh_timeout = FRESH_TIMEOUT.min(resolution_timeout);
+        let addresses = self.names.resolve(&address.0, resolution_timeout, fresh_timeout);
+        let addresses = addresses.await.map_err(HandshakeError::Name)?;
         let mut accepted_at = None;
         let connect = async {
             // Only the TCP connections compete. If two of them sent a handshake, the end of the slower one
@@ -129,7 +130,7 @@ impl Dialer {
         let dialled = tokio::time::timeout(self.context.bounds.dial_timeout(), connect).await;
         let dialled = dialled.unwrap_or(Err(HandshakeError::TooSlow));
         if let (Err(_), Some(wrong)) = (&dialled, accepted_at) {
-            self.names.pass_over(address, wrong);
+            self.names.pass_over(&address.0, wrong);
         }
         dialled
     }

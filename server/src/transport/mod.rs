@@ -14,7 +14,7 @@
 //!
 //! ```text
 //! All connections                               Outgoing connections
-//! socket.rs        reads and writes             dial.rs, names.rs  connect to an address
+//! socket.rs        reads and writes             dial.rs            connects to an address
 //! handshake.rs     first frames, both sides     peer_link.rs       messages to a node
 //! tls.rs           certificates                 peer_queue.rs      its unsent messages
 //! node_context.rs  what the handshake contains  forward_link.rs    requests to the leader
@@ -46,7 +46,6 @@ mod inquiry;
 mod links;
 pub(crate) mod liveness;
 mod login_survey;
-mod names;
 mod node_context;
 pub(crate) mod open_files;
 mod peer_link;
