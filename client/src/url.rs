@@ -5,7 +5,7 @@ use std::io;
 
 use bytes::BytesMut;
 use raftkv_protocol::Address;
-use raftkv_tls::Stream;
+use raftkv_tls::{HttpAnswer, Stream};
 
 /// Maximum size of the server's answer to the upgrade, in bytes.
 const MAX_ANSWER_BYTES: usize = 16 << 10;
@@ -70,7 +70,7 @@ impl<'a> Url<'a> {
             received.reserve(1024);
             let has_ended = stream.read(&mut received).await? == 0 || received.len() > MAX_ANSWER_BYTES;
             // After an upgrade the server waits for the client, so no frame follows the answer.
-            if let Some(outcome) = judge(&String::from_utf8_lossy(&received), has_ended) {
+            if let Some(outcome) = judge(&received, has_ended) {
                 return outcome.map_err(io::Error::other);
             }
         }
@@ -78,31 +78,27 @@ impl<'a> Url<'a> {
 }
 
 /// Returns the outcome of an upgrade; `None`: more of the answer is needed.
-fn judge(answer: &str, has_ended: bool) -> Option<Result<(), String>> {
-    let (head, body) = match answer.split_once("\r\n\r\n") {
-        Some(parts) => parts,
-        None if has_ended => {
+fn judge(received: &[u8], has_ended: bool) -> Option<Result<(), String>> {
+    let HttpAnswer { status, reason, body } = match HttpAnswer::parse(received) {
+        Ok(Some(answer)) => answer,
+        Ok(None) if !has_ended => return None,
+        Ok(None) | Err(_) => {
             return Some(Err(
                 "it did not answer in HTTP; check the scheme and the port".to_owned()
             ));
         }
-        None => return None,
     };
-    let status = head
-        .lines()
-        .next()?
-        .split_once(' ')
-        .map_or("", |(_, status)| status);
+    let body = String::from_utf8_lossy(body);
     let sentence = body
         .strip_prefix("{\"error\":\"")
         .and_then(|rest| rest.split_once("\",\"code\""));
-    Some(match (status.split(' ').next(), sentence) {
-        (Some("101"), _) => Ok(()),
-        (Some("400" | "403" | "503"), Some((sentence, _))) => Err(sentence.to_owned()),
-        (Some(code), _) if code.starts_with('5') => Err(format!("it answered {status}")),
+    Some(match (status, sentence) {
+        (101, _) => Ok(()),
+        (400 | 403 | 503, Some((sentence, _))) => Err(sentence.to_owned()),
+        (500.., _) => Err(format!("it answered {status} {reason}")),
         _ => Err(format!(
-            "it answered {status} to the upgrade to raftkv's protocol: it is not a current raftkv, or a proxy \
-             removes the header field Upgrade; use HOST:PORT of the server's --listen instead"
+            "it answered {status} {reason} to the upgrade to raftkv's protocol: it is not a current raftkv, or a \
+             proxy removes the header field Upgrade; use HOST:PORT of the server's --listen instead"
         )),
     })
 }
@@ -149,10 +145,10 @@ mod tests {
 
     #[test]
     fn a_refused_upgrade_names_its_cause() {
-        let refusal = |answer: &str| judge(answer, true).unwrap().unwrap_err();
-        assert_eq!(judge("HTTP/1.1 101 Switching Protocols\r\n", false), None);
+        let refusal = |answer: &str| judge(answer.as_bytes(), true).unwrap().unwrap_err();
+        assert_eq!(judge(b"HTTP/1.1 101 Switching Protocols\r\n", false), None);
         assert_eq!(
-            judge("HTTP/1.1 101 Switching Protocols\r\n\r\n", false),
+            judge(b"HTTP/1.1 101 Switching Protocols\r\n\r\n", false),
             Some(Ok(()))
         );
         assert_eq!(

@@ -7,6 +7,7 @@
 //! - [`Stream`]: a plain or TLS connection with non-blocking reads and writes.
 //! - [`Addresses`]: the addresses of a host, with concurrent connection attempts.
 //! - [`names`]: lookups of host names, with the last good answer for each.
+//! - [`HttpAnswer`]: the answer to a single HTTP/1 request.
 //! - [`token`]: secrets that identify clients without a certificate.
 //! - [`access_file`]: the syntax of the file that lists permissions and tokens.
 //! - [`text`]: the encoding of the text files that users write.
@@ -25,6 +26,7 @@ mod error;
 mod etcd_rules;
 mod files;
 mod holder;
+mod http_answer;
 #[cfg(feature = "mint")]
 pub mod mint;
 pub mod names;
@@ -53,6 +55,7 @@ pub use error::{HandshakeError, TlsError};
 pub use etcd_rules::{Checks, EtcdRules, Holders};
 pub use files::{FileStamp, TlsFiles};
 pub use holder::{NodeUse, Signer, Subject, common_name};
+pub use http_answer::HttpAnswer;
 pub use read_size::ReadSize;
 pub use reload::Reload;
 pub use rustls::pki_types::CertificateDer;

@@ -10,6 +10,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
+use raftkv_tls::HttpAnswer;
+
 use super::dev_plan::DevPlan;
 use crate::config::{DevFlags, LogFlags, LogFormat, LogLevel, VARIABLE_PREFIX};
 use crate::error::ServerError;
@@ -21,6 +23,9 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Interval between checks whether the cluster is ready.
 const READY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Maximum number of bytes that are read from the answer to such a check.
+const MAX_ANSWER_BYTES: u64 = 16 << 10;
 
 struct DevNode {
     name: String,
@@ -258,7 +263,7 @@ fn asks_ready(port: u16) -> std::io::Result<bool> {
     let mut stream = TcpStream::connect_timeout(&address, READY_TIMEOUT)?;
     stream.set_read_timeout(Some(READY_TIMEOUT))?;
     stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
-    let mut start = [0; 12];
-    stream.read_exact(&mut start)?;
-    Ok(start.ends_with(b" 200"))
+    let mut received = Vec::new();
+    stream.take(MAX_ANSWER_BYTES).read_to_end(&mut received)?;
+    Ok(HttpAnswer::parse(&received)?.is_some_and(|answer| answer.status == 200))
 }

@@ -1,7 +1,7 @@
 //! Asks another member for its status and its metrics, each on a short connection of its own.
 //!
 //! The status comes from the native port, which every member can reach. Metrics exist only on the HTTP port,
-//! which can be disabled or closed to other machines. Both requests work with all released versions.
+//! which can be disabled or closed to other machines.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -11,7 +11,7 @@ use raftkv_protocol::{
     Address, Answer, ClusterId, ConnectionContext, HandshakeReply, Hello, Member, MemberList, NodeId,
     Request, RequestId, RosterRequest, Speaker, Status, Welcome, decode_response, encode_request,
 };
-use raftkv_tls::{Addresses, Stream};
+use raftkv_tls::{Addresses, HttpAnswer, Stream};
 use tokio::net::TcpStream;
 
 use super::handshake::{self, Incoming, closed, invalid};
@@ -201,7 +201,7 @@ async fn metrics_on(
     while answer.len() <= MAX_ANSWER_BYTES {
         answer.reserve(16 << 10);
         if stream.read(&mut answer).await? == 0 {
-            return metrics_in(&String::from_utf8_lossy(&answer), member);
+            return metrics_in(&answer, member);
         }
     }
     Err(io::Error::other("the answer is too large"))
@@ -224,10 +224,11 @@ fn http_address(member: &Member) -> io::Result<&Address> {
 
 /// The body of an HTTP answer, if it has the metrics of `member`. An advertised address can be that of a load
 /// balancer.
-fn metrics_in(answer: &str, member: &Member) -> io::Result<String> {
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
+fn metrics_in(answer: &[u8], member: &Member) -> io::Result<String> {
+    let answer = HttpAnswer::parse(answer).ok().flatten();
+    let body = String::from_utf8_lossy(answer.map_or(&[], |answer| answer.body));
     match body.contains(&format!("raftkv_info{{id=\"{}\"", member.name)) {
-        true => Ok(body.to_owned()),
+        true => Ok(body.into_owned()),
         false => Err(io::Error::other(
             "its HTTP address did not return its metrics (--advertise-http)",
         )),
@@ -295,7 +296,7 @@ mod tests {
     #[test]
     fn only_the_metrics_of_the_member_are_passed_on() {
         let member = member("n1.example:7000", None);
-        let read = |body: &str| metrics_in(&format!("HTTP/1.0 200 OK\r\n\r\n{body}"), &member).ok();
+        let read = |body: &str| metrics_in(format!("HTTP/1.0 200 OK\r\n\r\n{body}").as_bytes(), &member).ok();
         let own = "raftkv_info{id=\"n1\",version=\"1\"} 1\n";
         assert_eq!(read(own).as_deref(), Some(own));
         assert_eq!(read("raftkv_info{id=\"n10\",version=\"1\"} 1\n"), None);
