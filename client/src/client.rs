@@ -299,7 +299,7 @@ impl Client {
     /// If no endpoint answers in time.
     pub async fn status(&self) -> Result<Status, Error> {
         match self.checked_status().await {
-            Err(error @ Error::Rejected(_)) => self.home().refused().map(|node| node.status).ok_or(error),
+            Err(error @ Error::Rejected(_)) => self.home().refused().ok_or(error),
             outcome => outcome,
         }
     }
@@ -321,13 +321,6 @@ impl Client {
     pub async fn clusters_of_endpoints(&self) -> Clusters {
         self.await_first_lookup().await;
         self.home().clusters(self.shared.silence.connecting).await
-    }
-
-    /// Returns whether requests are refused because only one endpoint answers, which can pass. Unstable.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn lacks_second_answer(&self) -> bool {
-        self.home().refused().is_some_and(|node| node.is_alone)
     }
 
     fn home(&self) -> Home {

@@ -17,7 +17,7 @@ use raftkv_tls::{ClientTls, TlsFiles};
 pub use self::deleting::{delete_in_portions, delete_with_progress};
 pub use self::parsing::{parse, parse_line, with_layout};
 use crate::connection::{Connection, ConnectionError, Opening, TRUSTED_NETWORK_VARIABLE, Trust};
-pub use crate::home::described as described_clusters;
+pub use crate::home::{described as described_clusters, is_about_a_stranger};
 use crate::token::{TOKEN_FILE_VARIABLE, TOKEN_VARIABLE, TokenSetting, TokenSource};
 use crate::url::Url;
 use crate::{ClientBuilder, Error};

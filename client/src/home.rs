@@ -22,7 +22,7 @@ use tokio::time::{Instant, timeout_at};
 pub(crate) use self::survey::Clusters;
 use self::survey::Finding;
 #[cfg(feature = "cli")]
-pub use self::survey::described;
+pub use self::survey::{described, is_about_a_stranger};
 use crate::connection::{Connection, ConnectionError};
 use crate::names;
 
@@ -54,16 +54,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct State {
     cluster: Option<ClusterId>,
-    /// The last refusal, while there is no cluster.
-    refused: Option<Refused>,
-}
-
-/// A node that a new client has refused to use.
-#[derive(Clone, Debug)]
-pub(crate) struct Refused {
-    pub(crate) status: Status,
-    /// No other endpoint has answered.
-    pub(crate) is_alone: bool,
+    /// The status of the last node that was refused, while there is no cluster.
+    refused: Option<Status>,
 }
 
 impl Home {
@@ -104,7 +96,7 @@ impl Home {
     }
 
     /// The node whose refusal has left the client without a cluster.
-    pub(crate) fn refused(&self) -> Option<Refused> {
+    pub(crate) fn refused(&self) -> Option<Status> {
         self.state().refused.clone()
     }
 
@@ -162,12 +154,7 @@ impl Home {
         };
         let mut state = self.state();
         match state.cluster {
-            None => {
-                let is_alone = answers.len() == 1;
-                state.refused = answers
-                    .remove(&address)
-                    .map(|status| Refused { status, is_alone });
-            }
+            None => state.refused = answers.remove(&address),
             Some(_) => {
                 tracing::warn!(endpoint = %address, "an endpoint is not used, because it belongs to another cluster")
             }

@@ -145,6 +145,16 @@ impl NodeInfo {
         }
     }
 
+    /// The limits of the node's requests, as far as they follow from [`NodeInfo::sizes`].
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.sizes.map_or_else(Limits::default, |sizes| Limits {
+            key_bytes: sizes.key_bytes,
+            value_bytes: sizes.value_bytes,
+            ..Limits::default().for_values_of(sizes.value_bytes)
+        })
+    }
+
     /// Encodes the fields that follow the header of a response. Empty ones at the end are left out.
     pub(crate) fn encode_tail(&self) -> Vec<u8> {
         let fields = [

@@ -91,6 +91,22 @@ impl Lock {
         Ok(self.0.acquire_unless(given_up).await?.map(LockGuard))
     }
 
+    /// Waits for the lock at most this long, but returns `None` like [`Lock::acquire_unless`] if `given_up` completes first.
+    ///
+    /// # Errors
+    /// The same as [`Lock::acquire_within`].
+    pub async fn acquire_within_unless(
+        &self,
+        patience: Duration,
+        given_up: impl Future<Output = ()>,
+    ) -> Result<Option<LockGuard>, Error> {
+        Ok(self
+            .0
+            .acquire_within_unless(patience, given_up)
+            .await?
+            .map(LockGuard))
+    }
+
     /// Takes the lock if no other client holds it or waits for it; else returns `None`.
     ///
     /// # Errors

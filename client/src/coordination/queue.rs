@@ -122,12 +122,32 @@ impl Queue {
 
     /// Joins the queue and waits at most `patience`.
     pub(super) async fn acquire_within(&self, patience: Duration) -> Result<Place, Error> {
-        if let Some(place) = self.acquire_unless(sleep(patience)).await? {
-            return Ok(place);
+        let acquired = self
+            .acquire_within_unless(patience, std::future::pending())
+            .await?;
+        Ok(acquired.expect("the caller does not give up"))
+    }
+
+    /// Like [`Queue::acquire_within`], but returns `None` if `given_up` completes first.
+    pub(super) async fn acquire_within_unless(
+        &self,
+        patience: Duration,
+        given_up: impl Future<Output = ()>,
+    ) -> Result<Option<Place>, Error> {
+        let mut is_late = false;
+        let ended = async {
+            tokio::select! {
+                () = given_up => {}
+                () = sleep(patience) => is_late = true,
+            }
+        };
+        let acquired = self.acquire_unless(ended).await?;
+        if !is_late {
+            return Ok(acquired);
         }
         // The time may have passed without an answer of the cluster, so nothing shows yet that there is a holder.
         let acquired = self.try_acquire().await?;
-        acquired.ok_or(Error::NotAcquired { after: patience })
+        acquired.map(Some).ok_or(Error::NotAcquired { after: patience })
     }
 
     /// Joins the queue, and leaves it again unless its position is immediately among the holders.

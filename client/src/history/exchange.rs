@@ -47,10 +47,8 @@ impl Client {
 
     /// The largest transaction that the node accepts. It checks the sizes of keys and values itself.
     pub(super) async fn undo_capacity(&self) -> Result<UndoCapacity, Error> {
-        let node = self.node_info().await?;
-        let value_bytes = node.sizes.map_or(0, |sizes| sizes.value_bytes);
         let limits = Limits {
-            request_bytes: Limits::default().for_values_of(value_bytes).request_bytes,
+            request_bytes: self.node_info().await?.limits().request_bytes,
             ..NO_LIMITS
         };
         Ok(UndoCapacity::new(limits))

@@ -30,10 +30,19 @@ pub(super) enum Doubt {
     )]
     SeveralClusters(Clusters),
     #[error(
-        "only {0} answers, and its cluster has none of the other endpoints as a member, so its address may have been \
-         reused. Nothing was done. Correct the endpoints, or, if you mean this cluster, name only it: --endpoints {0}"
+        "only {0} answers, {STRANGER}, so its address may have been reused. Nothing was done. Correct the endpoints, \
+         or, if you mean this cluster, name only it: --endpoints {0}"
     )]
     Stranger(Address),
+}
+
+const STRANGER: &str = "and its cluster has none of the other endpoints as a member";
+
+/// Returns whether a client has refused the only endpoint that answers. That ends when a second one does.
+#[cfg(feature = "cli")]
+#[must_use]
+pub fn is_about_a_stranger(failure: &raftkv_protocol::Failure) -> bool {
+    failure.message.contains(STRANGER)
 }
 
 /// A line for each cluster with the flag that selects it. Each line begins with a line break.

@@ -13,6 +13,7 @@ pub struct RecordReader {
     expected: Position,
     last_row: Vec<u8>,
     revision: Option<Revision>,
+    log_time_us: Option<u64>,
     rows: RowReader,
     /// Number of records that refer to a large value, and of those values.
     references: u64,
@@ -25,6 +26,7 @@ impl Default for RecordReader {
             expected: Position::START,
             last_row: Vec::new(),
             revision: None,
+            log_time_us: None,
             rows: RowReader::default(),
             references: 0,
             large_values: 0,
@@ -68,7 +70,10 @@ impl RecordReader {
                 self.large_values += 1;
                 return record(key, row).map(Some);
             }
-            Row::Metadata(metadata) => self.revision = Some(revision_in(&metadata)?),
+            Row::Metadata(metadata) => {
+                let (revision, log_time_us) = moment_in(&metadata)?;
+                (self.revision, self.log_time_us) = (Some(revision), log_time_us);
+            }
             Row::Unneeded | Row::Table(_) => {}
         }
         Some(None)
@@ -95,6 +100,14 @@ impl RecordReader {
             return Err("its large values do not match its records");
         }
         self.revision.ok_or("it has no metadata")
+    }
+
+    /// The clock to which the deadlines of the records refer, in microseconds. It is known when all rows were read.
+    ///
+    /// # Errors
+    /// If the rows so far lack it.
+    pub fn log_time_us(&self) -> Result<u64, &'static str> {
+        self.log_time_us.ok_or("its metadata has no time")
     }
 }
 
@@ -124,10 +137,10 @@ fn record(key: Bytes, mut row: Bytes) -> Option<StateRecord> {
     })
 }
 
-/// Every version of the metadata begins with its format, the memtable, a term, an index and the revision.
-fn revision_in(metadata: &[u8]) -> Option<Revision> {
-    let ((_, _, revision), _) = postcard::take_from_bytes::<(u8, [u64; 3], Revision)>(metadata).ok()?;
-    Some(revision)
+/// Every version of the metadata begins with its format, the memtable, a term, an index and the revision. The log time follows.
+fn moment_in(metadata: &[u8]) -> Option<(Revision, Option<u64>)> {
+    let ((_, _, revision), rest) = postcard::take_from_bytes::<(u8, [u64; 3], Revision)>(metadata).ok()?;
+    Some((revision, postcard::from_bytes(rest).ok()))
 }
 
 #[cfg(test)]

@@ -13,6 +13,19 @@ pub enum Placement {
     Voters(Vec<NodeName>),
 }
 
+impl Placement {
+    /// Checks a list of members that an operator has typed.
+    ///
+    /// # Errors
+    /// If it has a name twice.
+    pub fn check_names(names: &[NodeName]) -> Result<(), &'static str> {
+        match std::collections::BTreeSet::from_iter(names).len() < names.len() {
+            true => Err("the list has a name twice, perhaps in place of another; nothing was changed"),
+            false => Ok(()),
+        }
+    }
+}
+
 /// The preferred leaders and the lag of learners, as one node reports them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sites {

@@ -69,10 +69,8 @@ impl Peers {
         if let Some(unknown) = names.iter().find_map(|name| named(&members, name).err()) {
             return Look::Refused(unknown);
         }
-        if sorted(names).len() < names.len() {
-            return Look::Refused(
-                "the list has a name twice, perhaps in place of another; nothing was changed".to_owned(),
-            );
+        if let Err(refusal) = Placement::check_names(names) {
+            return Look::Refused(refusal.to_owned());
         }
         match placement {
             Placement::Prefer(_) => {

@@ -16,7 +16,7 @@ use raftkv_client::{Check, Client, ErrorCode, KeySpan, Relation, Revision, Revis
 use self::error::SyncError;
 use self::plan::{Plan, Surplus};
 use self::source::{Coverage, Exemption, Source};
-use self::transactions::{Capacity, transactions};
+use self::transactions::{too_large, transactions};
 use super::encryption::KeyFiles;
 use super::import::whole;
 use crate::connection::Options;
@@ -193,9 +193,9 @@ impl SyncArguments {
 
     /// Returns the transactions of a plan, or the reason why the cluster would refuse it.
     async fn transactions(&self, client: &Client, plan: &Plan) -> Result<Vec<Transaction>, Trouble> {
-        let capacity = Capacity::of(&client.node_info().await?);
-        match transactions(plan, &capacity)? {
-            portions if portions.len() > 1 && !self.in_portions => Err(capacity.exceeded().into()),
+        let limits = client.node_info().await?.limits();
+        match transactions(plan, &limits)? {
+            portions if portions.len() > 1 && !self.in_portions => Err(too_large(&limits).into()),
             portions => Ok(portions),
         }
     }

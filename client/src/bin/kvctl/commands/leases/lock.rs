@@ -99,26 +99,20 @@ impl Lock {
             .lock(output::argument_bytes(&self.name))
             .ttl(self.ttl)
             .owner(owner());
-        if !self.no_wait {
-            let mut asked = None;
-            let given_up = async {
-                tokio::select! {
-                    heard = signals.next() => asked = Some(heard),
-                    () = patience(self.wait) => {}
-                }
-            };
-            match (lock.acquire_unless(given_up).await?, asked) {
-                (Some(guard), _) => return Ok(Ok(guard)),
-                (None, Some(asked)) => return Ok(Err(asked)),
-                // The time may have passed without an answer of the cluster, so nothing shows yet that there is a holder.
-                (None, None) => {}
-            }
+        if self.no_wait {
+            let after = Duration::ZERO;
+            return Ok(Ok(lock
+                .try_acquire()
+                .await?
+                .ok_or(Error::NotAcquired { after })?));
         }
-        let after = self.wait.unwrap_or_default();
-        Ok(Ok(lock
-            .try_acquire()
-            .await?
-            .ok_or(Error::NotAcquired { after })?))
+        let mut asked = None;
+        let given_up = async { asked = Some(signals.next().await) };
+        let guard = match self.wait {
+            Some(wait) => lock.acquire_within_unless(wait, given_up).await?,
+            None => lock.acquire_unless(given_up).await?,
+        };
+        Ok(guard.ok_or_else(|| asked.expect("only a signal ends the wait without an error")))
     }
 }
 
@@ -132,13 +126,6 @@ fn owner() -> String {
     let user = part("of", user.into_iter().flatten().next());
     let host = part("on", kernel_host.or(host.into_iter().flatten().next()));
     format!("pid {}{user}{host}", std::process::id())
-}
-
-async fn patience(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
-    }
 }
 
 fn code(status: ExitStatus) -> u8 {

@@ -4,13 +4,9 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use bytes::Bytes;
 use raftkv_protocol::Revision;
 use raftkv_protocol::archive::{STATE_MAGIC, StatePart, StateReader, StateRecord};
-use raftkv_protocol::backup_file::rows::METADATA_ROW;
-use raftkv_protocol::backup_file::{
-    Content, RecordReader, Title, decode, expect_end, invalid, read_part, take_row,
-};
+use raftkv_protocol::backup_file::{RecordReader, Title, expect_end, invalid, read_part};
 use raftkv_tls::encryption::{Locked, SecretKeys};
 
 use super::error::ArchiveError;
@@ -80,28 +76,14 @@ fn read_state(file: impl Read, mut take: impl FnMut(StateRecord) -> io::Result<(
 
 fn read_backup(mut file: impl Read, mut take: impl FnMut(StateRecord) -> io::Result<()>) -> io::Result<AsOf> {
     Title::read(&mut file)?;
-    let (mut reader, mut log_time_us) = (RecordReader::default(), None);
+    let mut reader = RecordReader::default();
     while !reader.is_complete() {
-        let part = read_part(&mut file)?;
-        reader
-            .read(part.clone())
-            .map_err(invalid)?
-            .into_iter()
-            .try_for_each(&mut take)?;
-        log_time_us = log_time_us.or_else(|| log_time_in(part));
+        let records = reader.read(read_part(&mut file)?).map_err(invalid)?;
+        records.into_iter().try_for_each(&mut take)?;
     }
     expect_end(&mut file)?;
     Ok(AsOf {
         revision: reader.revision().map_err(invalid)?,
-        log_time_us: log_time_us.ok_or_else(|| invalid("its metadata has no time"))?,
+        log_time_us: reader.log_time_us().map_err(invalid)?,
     })
-}
-
-/// Returns the log time, if the part has the metadata. It follows the format, the memtable, a term, an index and the
-/// revision there.
-fn log_time_in(part: Bytes) -> Option<u64> {
-    let (_, mut rows) = decode(part).filter(|(head, _)| head.content == Content::Rows)?;
-    let (_, metadata) = std::iter::from_fn(|| take_row(&mut rows)).find(|(key, _)| key == METADATA_ROW)?;
-    let ((_, _, log_time_us), _) = postcard::take_from_bytes::<(u8, [u64; 4], u64)>(&metadata).ok()?;
-    Some(log_time_us)
 }

@@ -5,8 +5,8 @@
 //! the keys that stay, as many as it has room for.
 
 use bytes::Bytes;
-use raftkv_client::{Check, ClusterVersion, NodeInfo, Operation, Relation, Transaction};
-use raftkv_protocol::{Limits, MAX_TXN_KEYS, MAX_TXN_OPS};
+use raftkv_client::{Check, Operation, Relation, Transaction};
+use raftkv_protocol::{Limits, MAX_TXN_OPS};
 
 use super::error::SyncError;
 use super::plan::Plan;
@@ -38,68 +38,42 @@ impl Size {
     }
 }
 
-/// What a cluster accepts in one transaction.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Capacity {
-    limits: Limits,
-    elements: usize,
+/// The room of an empty transaction. The rest is for the caller's condition on the whole prefix.
+fn empty_room(limits: &Limits) -> Size {
+    Size {
+        elements: MAX_TXN_OPS - 1,
+        bytes: limits.request_bytes - 2 * (limits.key_bytes + ELEMENT_BYTES),
+    }
 }
 
-impl Capacity {
-    pub(super) fn of(node: &NodeInfo) -> Capacity {
-        let mut limits = Limits::default();
-        if let Some(sizes) = node.sizes {
-            limits = limits.for_values_of(sizes.value_bytes);
-            (limits.key_bytes, limits.value_bytes) = (sizes.key_bytes, sizes.value_bytes);
-        }
-        let elements = match node.cluster_version < Some(ClusterVersion::V2) {
-            true => MAX_TXN_KEYS,
-            false => MAX_TXN_OPS,
-        };
-        Capacity { limits, elements }
+/// The error for a plan that needs several transactions.
+pub(super) fn too_large(limits: &Limits) -> SyncError {
+    SyncError::TooLarge {
+        keys: empty_room(limits).elements / 2,
+        size: output::size(limits.request_bytes as u64),
     }
+}
 
-    /// The room of an empty transaction. The rest is for the caller's condition on the whole prefix.
-    fn room(&self) -> Size {
-        Size {
-            elements: self.elements - 1,
-            bytes: self.limits.request_bytes - 2 * (self.limits.key_bytes + ELEMENT_BYTES),
-        }
-    }
-
-    pub(super) fn exceeded(&self) -> SyncError {
-        SyncError::TooLarge {
-            keys: self.room().elements / 2,
-            size: output::size(self.limits.request_bytes as u64),
-        }
-    }
-
-    fn admit(&self, key: &[u8], value: &[u8]) -> Result<(), SyncError> {
-        let checked = self
-            .limits
-            .check_key(key)
-            .and_then(|()| self.limits.check_value(value));
-        checked.map_err(|reason| SyncError::Inadmissible {
-            key: escaped(key).to_string(),
-            reason,
-        })
-    }
+fn admit(limits: &Limits, key: &[u8], value: &[u8]) -> Result<(), SyncError> {
+    let checked = limits.check_key(key).and_then(|()| limits.check_value(value));
+    checked.map_err(|reason| SyncError::Inadmissible {
+        key: escaped(key).to_string(),
+        reason,
+    })
 }
 
 /// Returns as few transactions as the writes need. Deletes come last, so that a sync that stops has lost no key.
-pub(super) fn transactions(plan: &Plan, capacity: &Capacity) -> Result<Vec<Transaction>, SyncError> {
+pub(super) fn transactions(plan: &Plan, limits: &Limits) -> Result<Vec<Transaction>, SyncError> {
     let (puts, deletes): (Vec<_>, Vec<_>) = plan.writes().partition(|(_, value)| value.is_some());
     let mut portions: Vec<(Transaction, Size)> = Vec::new();
     for (key, value) in puts.into_iter().chain(deletes) {
         let operation = match value {
-            Some(value) => capacity
-                .admit(key, value)
-                .map(|()| Operation::put(key.clone(), value.clone()))?,
+            Some(value) => admit(limits, key, value).map(|()| Operation::put(key.clone(), value.clone()))?,
             None => Operation::delete(key.clone()),
         };
         let size = Size::of(2, 2 * key.len() + value.map_or(0, Bytes::len));
         let open = portions.pop_if(|(_, room)| room.without(size).is_some());
-        let (transaction, room) = open.unwrap_or_else(|| (Transaction::new(), capacity.room()));
+        let (transaction, room) = open.unwrap_or_else(|| (Transaction::new(), empty_room(limits)));
         let transaction = transaction.when([is_unchanged(plan, key)]).then([operation]);
         portions.push((transaction, room.without(size).unwrap_or(Size::of(0, 0))));
     }

@@ -1,11 +1,11 @@
 //! `kvctl member set`, which changes one member at a time until the voters are those of a list.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use raftkv_client::command_line::parse_duration;
+use raftkv_client::command_line::{is_about_a_stranger, parse_duration};
 use raftkv_client::{Client, Error, ErrorCode, Force, Member, MemberCommand, NodeName, Promotion};
+use raftkv_protocol::internal::Placement;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
@@ -68,11 +68,7 @@ enum Round {
 impl SetMembers {
     /// Returns the resulting members. Each new obstacle is printed to standard error.
     pub(super) async fn run(&self, client: &Client) -> Result<Vec<Member>, Trouble> {
-        if BTreeSet::from_iter(&self.names).len() < self.names.len() {
-            return Err(Trouble::Usage(
-                "the list has a name twice, perhaps in place of another; nothing was changed",
-            ));
-        }
+        Placement::check_names(&self.names).map_err(Trouble::Usage)?;
         let (start, mut reported) = (Instant::now(), String::new());
         let mut not_added_since = None;
         loop {
@@ -83,10 +79,7 @@ impl SetMembers {
                 Ok(Round::Done(members)) => return Ok(members),
                 Ok(Round::Changed) => continue,
                 Ok(Round::Blocked(obstacle) | Round::NotAdded(obstacle)) => obstacle,
-                // A single node that is about to grow is refused until a new node has started.
-                Err(error) if is_permanent(&error) && !client.lacks_second_answer() => {
-                    return Err(error.into());
-                }
+                Err(error) if is_permanent(&error) => return Err(error.into()),
                 Err(error) => error.to_string(),
             };
             let (since, after) = match (self.wait, not_added_since) {
@@ -176,6 +169,8 @@ fn plan(members: &[Member], names: &[NodeName], remove_only: bool) -> Plan {
 /// Returns whether the error is one of the command line or of the client's rights.
 fn is_permanent(error: &Error) -> bool {
     match error {
+        // A single node that is about to grow is refused until a new node has started.
+        Error::Rejected(failure) if is_about_a_stranger(failure) => false,
         Error::Rejected(failure) => {
             matches!(failure.code, ErrorCode::PermissionDenied | ErrorCode::BadRequest)
         }
