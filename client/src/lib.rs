@@ -98,7 +98,6 @@ mod departures;
 mod endpoint;
 mod endpoints;
 mod error;
-mod extension;
 #[cfg(test)]
 #[path = "../tests/client/fake_server/mod.rs"]
 mod fake_server;
@@ -130,7 +129,6 @@ mod silence;
 mod target;
 #[cfg(unix)]
 pub mod testing;
-mod text_input;
 mod token;
 mod top;
 mod txn;

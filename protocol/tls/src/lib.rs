@@ -6,8 +6,11 @@
 //! - [`EtcdRules`]: the settings of etcd that select certificates.
 //! - [`Stream`]: a plain or TLS connection with non-blocking reads and writes.
 //! - [`Addresses`]: the addresses of a host, with concurrent connection attempts.
+//! - [`names`]: lookups of host names, with the last good answer for each.
+//! - [`HttpAnswer`]: the answer to a single HTTP/1 request.
 //! - [`token`]: secrets that identify clients without a certificate.
 //! - [`access_file`]: the syntax of the file that lists permissions and tokens.
+//! - [`text`]: the encoding of the text files that users write.
 //! - `session`: the part of TLS that needs no socket; received bytes go in, bytes to send come out.
 //! - `encryption` (a feature): backups in the format of `age`.
 //! - `mint` (a feature): creates certificates for clusters without their own certificate authority.
@@ -23,8 +26,10 @@ mod error;
 mod etcd_rules;
 mod files;
 mod holder;
+mod http_answer;
 #[cfg(feature = "mint")]
 pub mod mint;
+pub mod names;
 mod pem;
 mod provider;
 mod read_size;
@@ -34,6 +39,7 @@ mod session;
 mod settings;
 mod stand_in;
 mod stream;
+pub mod text;
 pub mod token;
 
 /// Items that only the crates of raftkv use. This module is unstable: any release can change its interface.
@@ -49,6 +55,7 @@ pub use error::{HandshakeError, TlsError};
 pub use etcd_rules::{Checks, EtcdRules, Holders};
 pub use files::{FileStamp, TlsFiles};
 pub use holder::{NodeUse, Signer, Subject, common_name};
+pub use http_answer::HttpAnswer;
 pub use read_size::ReadSize;
 pub use reload::Reload;
 pub use rustls::pki_types::CertificateDer;

@@ -11,14 +11,12 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftkv_client::{
-    Check, Client, ErrorCode, KeySpan, Lifetime, Relation, Revision, Revisions, Target, Transaction,
-};
+use raftkv_client::{Check, Client, ErrorCode, KeySpan, Relation, Revision, Revisions, Target, Transaction};
 
 use self::error::SyncError;
 use self::plan::{Plan, Surplus};
 use self::source::{Coverage, Exemption, Source};
-use self::transactions::{Capacity, transactions};
+use self::transactions::{too_large, transactions};
 use super::encryption::KeyFiles;
 use super::import::whole;
 use crate::connection::Options;
@@ -169,11 +167,6 @@ impl SyncArguments {
         };
         let (mut listing, mut plan) = (range.stream(), Plan::default());
         while let Some(stored) = listing.next_with_lifetime().await.transpose()? {
-            if stored.1 == Lifetime::Unknown {
-                return Err(Trouble::Usage(
-                    "the server is too old to report times to live: upgrade it",
-                ));
-            }
             plan.compare(source, stored, surplus);
         }
         plan.revision = listing.at().unwrap_or_default();
@@ -200,9 +193,9 @@ impl SyncArguments {
 
     /// Returns the transactions of a plan, or the reason why the cluster would refuse it.
     async fn transactions(&self, client: &Client, plan: &Plan) -> Result<Vec<Transaction>, Trouble> {
-        let capacity = Capacity::of(&client.node_info().await?);
-        match transactions(plan, &capacity)? {
-            portions if portions.len() > 1 && !self.in_portions => Err(capacity.exceeded().into()),
+        let limits = client.node_info().await?.limits();
+        match transactions(plan, &limits)? {
+            portions if portions.len() > 1 && !self.in_portions => Err(too_large(&limits).into()),
             portions => Ok(portions),
         }
     }
