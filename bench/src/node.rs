@@ -4,10 +4,10 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use raftkv_core::internal::{Found, Input, Output, Patience, ReadOptions, Replica, Start};
-use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, Token};
 use raftkv_core::store::StoreConfig;
-use raftkv_protocol::{Address, CheckedCommand, Introduction, Limits, NodeId, NodeName, Request};
-use raftkv_raft::{Config, Time};
+use raftkv_protocol::{Address, CheckedCommand, Introduction, NodeId, NodeName, Request};
+use raftkv_raft::Time;
 
 use crate::commands::{put as put_command, scattered};
 use crate::{BATCH, Operation};
@@ -37,7 +37,7 @@ impl Single {
     /// Returns a node that has bootstrapped its cluster and accepts writes.
     fn new() -> Single {
         let start = Start {
-            settings: config().into(),
+            settings: config(),
             restored: None,
             found: Found::default(),
             seed: SEED,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::steps::{
-    Cluster, Moves, WHILE, add, address, config, has, is_fenced, joiner, list, move_node3, name, remove,
-    reports_ready, site, transfer, wait_for, why_not_ready, write,
+    Cluster, Moves, WHILE, add, address, has, is_fenced, joiner, list, move_node3, name, remove,
+    reports_ready, site, wait_for, why_not_ready, write,
 };
 
 /// Runs a restore of the cluster, or an unrelated one, alone on the third machine.

@@ -168,17 +168,18 @@ fn pose_as(cluster: &mut Cluster, machine: usize, answered: Option<u64>) {
     let mut introduction = Box::new(cluster.settings(machine).introduction.clone());
     introduction.identity = NodeId(7);
     let (identity, highest) = (introduction.identity, ClusterVersion::HIGHEST);
-    let request = VersionMessage::Rejoin(RejoinMessage::Request {
+    let report = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
+    let request = raftkv_protocol::internal::NodeMessage::Rejoin(RejoinMessage::Request {
         introduction,
         answered,
     });
     for _ in 0..20 {
-        for message in [VersionMessage::NewNode { identity, highest }, request.clone()] {
+        for message in [
+            PeerMessage::Membership(report.clone()),
+            PeerMessage::Node(request.clone()),
+        ] {
             let leader = cluster.leader().unwrap();
-            cluster.inject(
-                leader,
-                PeerMessage::Membership(MembershipMessage::Version(message)),
-            );
+            cluster.inject(leader, message);
         }
         cluster.run_for(Duration::from_millis(200));
     }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, Answer, ClusterVersion, ErrorCode, ListedMember, MAX_RESERVATIONS, MemberId, MemberList,
-    Promotion, Reservation, RosterChange, RosterError, Urls,
+    Address, Answer, ListedMember, MAX_RESERVATIONS, MemberId, MemberList, Promotion, Reservation,
+    RosterChange, RosterError, Urls,
 };
 
 use super::steps::{
@@ -113,7 +113,7 @@ fn a_reservation_is_in_no_quorum_and_admits_only_its_address_once() {
 
 #[test]
 fn a_reserved_node_joins_through_any_of_several_addresses() {
-    let join = Some(format!("{},{}", address(9), address(2)).as_str().into());
+    let join = vec![address(9), address(2)];
     let mut cluster = three_and(
         vec![ReplicaSettings {
             join,

@@ -9,9 +9,9 @@ use raftkv_protocol::{
 };
 
 use super::steps::{
-    Cluster, Moves, WHILE, address, code, config, damage, get, has, installs, list, move_node3, name, put,
-    remove, removed_by_force, reports_ready, site_with, tiny, transfer, wait_beside, wait_for, why_not_ready,
-    write, write_many,
+    Cluster, Moves, WHILE, address, code, damage, get, has, installs, list, move_node3, name, put, remove,
+    removed_by_force, reports_ready, site_with, tiny, transfer, wait_beside, wait_for, why_not_ready, write,
+    write_many,
 };
 use raftkv_core::internal::RemainingFiles;
 use raftkv_core::internal::{Input, Output};

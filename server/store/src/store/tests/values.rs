@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use raftkv_protocol::archive::{ChangeCursor, ChangePage, Moment, Source};
+use raftkv_protocol::archive::{ChangeCursor, Moment, Source};
 use raftkv_protocol::{
     ClusterId, ClusterVersion, Command, Condition, HistoryEpoch, Lifetime, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Op,
     Previous, Revision, Shape, Txn,

@@ -109,7 +109,7 @@ use std::io::Write as Out;
 use raftkv_core::internal::{Input, Output};
 use raftkv_core::membership::Membership;
 use raftkv_core::replica::{ForwardOutcome, Token};
-use raftkv_protocol::internal::Message;
+use raftkv_protocol::PeerMessage;
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, Fetch, HardState};
 
@@ -185,7 +185,7 @@ enum Happening {
     /// A message arrives at a machine.
     Message {
         to: usize,
-        message: Box<Message>,
+        message: Box<PeerMessage>,
     },
     /// A machine notices that its connections to another one broke.
     Reset {
@@ -590,8 +590,8 @@ impl World {
     }
 
     /// Passes an input to a process, if this incarnation still runs.
-    fn handle(&mut self, id: ProcessId, input: impl Into<Input>) {
-        if let Some(input) = self.show_input(id, input.into()) {
+    fn handle(&mut self, id: ProcessId, input: Input) {
+        if let Some(input) = self.show_input(id, input) {
             self.deliver(id, input);
         }
     }
@@ -657,16 +657,16 @@ impl World {
         }
     }
 
-    fn receive(&mut self, to: usize, message: Message) {
+    fn receive(&mut self, to: usize, message: PeerMessage) {
         let Some(id) = self.machines[to].process_id() else {
             return;
         };
         self.trace
             .note(self.now, Some(to), Traced::Receive, fingerprint(&message), || {
-                format_args!("{message:?}")
+                format!("{message:?}")
             });
         self.note_heard(id, &message);
-        self.handle(id, message);
+        self.handle(id, Input::Peer(message));
     }
 
     fn connection_reset(&mut self, at: usize, of: usize) {

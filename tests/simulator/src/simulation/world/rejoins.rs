@@ -91,6 +91,6 @@ impl World {
         let (identity, highest) = (IMPOSTOR, ClusterVersion::HIGHEST);
         let report = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
         self.handle(id, Input::Peer(PeerMessage::Membership(report)));
-        self.handle(id, PeerMessage::Node(NodeMessage::Rejoin(request)));
+        self.handle(id, Input::Peer(PeerMessage::Node(NodeMessage::Rejoin(request))));
     }
 }

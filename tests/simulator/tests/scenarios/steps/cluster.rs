@@ -7,15 +7,13 @@ use raftkv_core::cold_files::FilesChecked;
 use raftkv_core::internal::{Handled, Input, ReadOptions};
 use raftkv_core::log::LogDamage;
 use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, ScrubConfig, Token};
+use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, Token};
 use raftkv_core::store::StoreConfig;
 use raftkv_core::store::history::HistoryLimits;
-use raftkv_protocol::internal::Message;
 use raftkv_protocol::{
-    Address, ClusterId, Consistency, Introduction, Limits, Member, NodeId, NodeName, PeerMessage, Request,
-    Response, Urls,
+    Address, ClusterId, Consistency, Introduction, Member, NodeId, NodeName, PeerMessage, Request, Response,
+    Urls,
 };
-use raftkv_raft as raft;
 pub(crate) use raftkv_simulator::simulation::{Cluster, Rot};
 
 use super::{command, get, put};

@@ -115,8 +115,8 @@ impl World {
         let mut is_withheld = script.withholds.is_some_and(|withholds| withholds(&output));
         match &output {
             Output::LogEvent(event) => script.log_events.push((id.slot, event.clone())),
-            Output::SendNode {
-                message: NodeMessage::Statement(statement),
+            Output::Send {
+                message: PeerMessage::Node(NodeMessage::Statement(statement)),
                 ..
             } => {
                 if let Occasion::Announces(presence) = &statement.occasion {

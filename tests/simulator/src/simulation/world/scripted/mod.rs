@@ -34,7 +34,6 @@ pub use self::hooks::Script;
 use super::World;
 pub use super::copies::DirectoryCopy;
 use super::machine::{Process, Waiting};
-use super::wire::describe;
 use crate::simulation::clock::{Clock, TRUE_RATE_PPM};
 use crate::simulation::plan::{Plan, StorePlan};
 use crate::simulation::schedule::Scenario;
@@ -74,7 +73,7 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             println!("The last messages, until {:?}:", self.now);
             for (at, from, to, message) in &self.recent {
-                println!("{at:>12} us  {from} -> {to}  {:.300}", describe(message));
+                println!("{at:>12} us  {from} -> {to}  {:.300}", format!("{message:?}"));
             }
         }
     }
