@@ -17,3 +17,6 @@ mod runtimes;
 mod services;
 mod stopping;
 mod watches;
+
+#[cfg(all(unix, feature = "json"))]
+use examples_0_8::Outcome;

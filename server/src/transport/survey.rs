@@ -226,7 +226,7 @@ fn http_address(member: &Member) -> io::Result<&Address> {
 /// balancer.
 fn metrics_in(answer: &[u8], member: &Member) -> io::Result<String> {
     let answer = HttpAnswer::parse(answer).ok().flatten();
-    let body = String::from_utf8_lossy(answer.map_or(&[], |answer| answer.body));
+    let body = String::from_utf8_lossy(answer.map_or(&[][..], |answer| answer.body));
     match body.contains(&format!("raftkv_info{{id=\"{}\"", member.name)) {
         true => Ok(body.into_owned()),
         false => Err(io::Error::other(

@@ -14,3 +14,6 @@ mod crate_page;
 mod names;
 mod recipes;
 mod service;
+
+/// The recipes import this from the root of the crate.
+pub(crate) type Outcome = Result<(), Box<dyn std::error::Error>>;

@@ -7,7 +7,7 @@ use raftkv_client::{
     Applied, Client, Error, ErrorCode, KeySpan, Operation, Revision, TlsFiles, Transaction, WatchItem,
 };
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+use super::Outcome;
 
 async fn keys() -> Outcome {
     let client = Client::builder().endpoints(["127.0.0.1:7001"]).build()?;
@@ -83,7 +83,10 @@ async fn history(client: Client) -> Outcome {
         .await?
         .is_some()
     {}
-    let mut undo = client.diff(span(), Revision(1)).undo().plan_file("plan");
+    let mut undo = client
+        .diff(span(), Revision(1))
+        .undo()
+        .plan_file(std::fs::File::create("plan")?);
     while undo.next_page().await?.is_some() {}
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
-use raftkv_client::{Client, Error, LeaseId};
+use raftkv_client::{Client, LeaseId};
 use raftkv_protocol::internal::{Holding, Occupied};
 use raftkv_protocol::{Command, Owner};
 use serde_json::json;

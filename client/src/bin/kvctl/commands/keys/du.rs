@@ -89,8 +89,7 @@ impl Du {
     /// Names the space of the stored answers, unless it is small or the client may not know it.
     async fn report_answers(&self, client: &Client) {
         let holdings = client.holdings().await.unwrap_or_default();
-        let spaces = holdings.iter().filter_map(|(_, space)| *space);
-        let bytes: u64 = spaces.map(|space| space.answer_bytes).sum();
+        let bytes: u64 = holdings.iter().map(|(_, space)| space.answer_bytes).sum();
         if bytes >= NAMED_ANSWER_BYTES {
             let size = self.size(bytes);
             eprintln!(
