@@ -5,6 +5,8 @@
 // The crate prefers post-quantum keys, but `age-keygen` creates the others by default.
 #![allow(deprecated)]
 
+mod sink;
+
 use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, Chain, Cursor, ErrorKind, Read, Write};
@@ -15,6 +17,7 @@ use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
 use aws_lc_rs::digest::{SHA256, digest};
 use thiserror::Error;
 
+pub use self::sink::Sink;
 use crate::text::without_mark;
 
 const MAGIC: &[u8] = b"age-encryption.org/";

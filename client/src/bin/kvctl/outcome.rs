@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
+pub(crate) use raftkv_cli::counted;
 use raftkv_client::{Applied, AuthError, AuthFailure, Error, ErrorCode, LeaseId, UnknownReason};
 use raftkv_tls::mint::MintError;
 use raftkv_tls::text::TextError;
@@ -290,11 +291,6 @@ fn exit_of_code(code: ErrorCode) -> Exit {
         | ErrorCode::NotLeader
         | ErrorCode::NotServing => Exit::Unavailable,
     }
-}
-
-/// Formats a number with its noun, such as `1 key` or `2 keys`.
-pub(crate) fn counted<N: Copy + std::fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }
 
 #[cfg(test)]

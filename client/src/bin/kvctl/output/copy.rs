@@ -2,10 +2,10 @@
 //! only when it is complete.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
-use raftkv_tls::encryption::{Encrypting, PublicKeys};
+use raftkv_tls::encryption::{PublicKeys, Sink};
 use tempfile::TempPath;
 
 use crate::outcome::Trouble;
@@ -90,35 +90,6 @@ impl Write for Destination {
         match self {
             Destination::Output(output) => output.flush(),
             Destination::Special(file) | Destination::File(file, _) => file.flush(),
-        }
-    }
-}
-
-/// A buffered writer that may encrypt.
-pub(crate) enum Sink<W: Write> {
-    Clear(BufWriter<W>),
-    Encrypted(Box<Encrypting<W>>),
-}
-
-impl<W: Write> Sink<W> {
-    pub(crate) fn new(output: W, keys: Option<&PublicKeys>) -> io::Result<Sink<W>> {
-        Ok(match keys {
-            Some(keys) => Sink::Encrypted(Box::new(keys.encrypt(output)?)),
-            None => Sink::Clear(BufWriter::with_capacity(64 << 10, output)),
-        })
-    }
-
-    pub(crate) fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self {
-            Sink::Clear(output) => output.write_all(bytes),
-            Sink::Encrypted(output) => output.write_all(bytes),
-        }
-    }
-
-    pub(crate) fn finish(self) -> io::Result<W> {
-        match self {
-            Sink::Clear(output) => output.into_inner().map_err(io::IntoInnerError::into_error),
-            Sink::Encrypted(output) => output.finish(),
         }
     }
 }

@@ -1,16 +1,11 @@
 //! Escaping of bytes, so that they fit on one line and stay distinguishable. Listings print keys and values
 //! this way, and `txn` reads it between quotes.
 
-use std::fmt::{self, Display, Formatter, Write};
+use std::fmt::Write;
 
+pub(crate) use raftkv_cli::escaped;
 use raftkv_protocol::internal::is_control;
 use serde_json::Value;
-
-/// Formats bytes as text without tabs and newlines: `\t`, `\n`, `\r`, `\\`, and `\xNN` for other control
-/// characters and for bytes that are not UTF-8. Different bytes give different text.
-pub(crate) fn escaped(bytes: &[u8]) -> impl Display {
-    Escaped(bytes)
-}
 
 /// Formats bytes like [`escaped`], between double quotes.
 pub(crate) fn in_quotes(bytes: &[u8]) -> String {
@@ -44,35 +39,6 @@ pub(crate) fn json_text(value: &Value) -> String {
         }
     }
     text
-}
-
-struct Escaped<'a>(&'a [u8]);
-
-impl Display for Escaped<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        for chunk in self.0.utf8_chunks() {
-            for character in chunk.valid().chars() {
-                match character {
-                    '\t' => f.write_str("\\t")?,
-                    '\n' => f.write_str("\\n")?,
-                    '\r' => f.write_str("\\r")?,
-                    '\\' => f.write_str("\\\\")?,
-                    // Control characters outside ASCII have several bytes.
-                    character if is_control(character) => {
-                        let mut bytes = [0; 4];
-                        write_hex(f, character.encode_utf8(&mut bytes).as_bytes())?;
-                    }
-                    character => f.write_char(character)?,
-                }
-            }
-            write_hex(f, chunk.invalid())?;
-        }
-        Ok(())
-    }
-}
-
-fn write_hex(f: &mut Formatter<'_>, bytes: &[u8]) -> fmt::Result {
-    bytes.iter().try_for_each(|byte| write!(f, "\\x{byte:02x}"))
 }
 
 /// Position of an invalid escape sequence.

@@ -16,7 +16,7 @@ use raftkv_protocol::{LeaseId, Record, Revision};
 use raftkv_tls::encryption::{PublicKeys, SecretKeys, Unlocked};
 use serde::{Deserialize, Serialize};
 
-use crate::output::copy::Sink;
+use raftkv_tls::encryption::Sink;
 
 /// Memory for unsorted changes, in bytes. This and the next limit are lower in tests, which have few changes.
 const MEMORY_BYTES: usize = if cfg!(test) { 1500 } else { 48 << 20 };
