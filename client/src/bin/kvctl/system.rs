@@ -20,28 +20,6 @@ pub(crate) fn host_name() -> Option<String> {
     uses_linux_features().then(|| std::fs::read_to_string("/proc/sys/kernel/hostname").ok())?
 }
 
-/// What is left on a file system.
-pub(crate) struct Volume {
-    pub(crate) free_bytes: u64,
-    /// `None`: it has no fixed number of them.
-    pub(crate) free_inodes: Option<u64>,
-}
-
-/// Measures the file system of a path; `None` if the system cannot.
-#[cfg(unix)]
-pub(crate) fn volume_of(path: &Path) -> Option<Volume> {
-    let volume = rustix::fs::statvfs(path).ok()?;
-    Some(Volume {
-        free_bytes: volume.f_bavail.saturating_mul(volume.f_frsize),
-        free_inodes: (volume.f_files > 0).then_some(volume.f_favail),
-    })
-}
-
-#[cfg(not(unix))]
-pub(crate) fn volume_of(_: &Path) -> Option<Volume> {
-    None
-}
-
 /// Syncs the whole file system of an open file; `None` if the system cannot.
 pub(crate) fn sync_volume(file: &File) -> Option<io::Result<()>> {
     #[cfg(target_os = "linux")]

@@ -1,77 +1,35 @@
-//! `kvctl archive`: a continuous backup, from which the state at any revision or time can be restored.
-//!
-//! ```text
-//! format.rs     names and contents of the files             pure
-//! sealing.rs    encryption of their blocks
-//! key_sets.rs   the public keys of encrypted files
-//! recorder.rs   segments for the pages of the cluster       pure
-//! plan.rs       restorable points, choice of files, expiry  pure
-//! clock.rs      jumps of the leaders' clocks                pure
-//! passes.rs     the state that belongs to a time            pure
-//! cut.rs        changes, leases and users up to a point     pure
-//! users.rs      later revocations in the users of a state   pure
-//! revocations.rs   the search for those revocations
-//! doubts.rs     probable typing errors
-//! sorter.rs     records and changes by key, in temporary files
-//! storage.rs    a directory or a bucket
-//! cluster.rs    requests to the cluster
-//! files.rs      reads and checks files
-//! backup_file.rs   reads the file of a backup or an extract
-//! catalog.rs    lists an archive, and deletes old files
-//! search.rs     finds the segments around a time
-//! run.rs, extract.rs, inspect.rs, log.rs   the commands
-//! ```
-//!
-//! `run` asks for the changes after its last file, and creates the next numbered one. Only one writer can create a
-//! name. It regularly lists the files of the newest point, and takes a full backup after a loss. Headers and trailers
-//! stay clear in an encrypted archive, so the archiver needs no secret. `extract` sorts a full backup and the later
-//! changes on disk, up to a revision or time, and `server restore` reads the result (`protocol/src/archive/state.rs`).
+//! `kvctl archive`: the arguments and the output. The work is done by the crate `raftkv-archive`.
 
-mod backup_file;
-mod catalog;
-mod clock;
-mod cluster;
-mod cut;
 mod doubts;
 mod endpoints;
 mod error;
-mod extract;
-mod files;
-mod format;
-mod inspect;
-mod key_sets;
 mod log;
-mod passes;
-mod plan;
-mod recorder;
-mod revocations;
-mod run;
-mod sealing;
-mod search;
-mod sorter;
-mod storage;
-#[cfg(test)]
-mod tests;
-mod users;
+mod nodes;
+mod summary;
+mod terminal;
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use raftkv_client::Revision;
+use raftkv_archive::{
+    Archive, ArchiveError, Counts, Location, Observer, Settings, SortedKeys, State, Target, verify_file,
+};
 use raftkv_client::command_line::parse_duration;
+use raftkv_client::{Lifetime, Revision};
 
 use super::encryption::{EncryptTo, KeyFiles};
+use super::export;
 use crate::connection::Options;
 use crate::input::times;
 use crate::outcome::{Outcome, Trouble, counted};
+use crate::output::copy::Copy;
 use crate::output::{self, Format};
 use crate::running::signals::{Asked, Signals};
 pub(super) use doubts::confirm_outside_data;
-pub(super) use error::ArchiveError;
-use plan::Target;
-use storage::{Bucket, Directory, Location, Place};
+use nodes::Nodes;
+use terminal::Terminal;
 
 /// Keep a continuous backup, and restore any second from it
 ///
@@ -233,24 +191,28 @@ impl ArchiveArguments {
         };
         match Location::parse(url)? {
             Location::Bucket { bucket, prefix } => {
-                let bucket = Bucket::open(&bucket, &prefix)?;
-                let place = format!("{url} at {}", bucket.server());
-                self.run_on(&Place::Bucket(Box::new(bucket)), &place, options)
+                let (archive, server) = Archive::in_bucket(&bucket, &prefix, &Terminal)?;
+                self.run_on(&archive, &format!("{url} at {server}"), options)
                     .await
             }
             Location::Directory(path) if path.is_dir() || !path.exists() => {
                 doubts::refuse_mistyped_bucket(&path)?;
-                let absolute = std::path::absolute(&path).map_err(error::failed("find", "the directory"))?;
+                let absolute = std::path::absolute(&path).map_err(|source| ArchiveError::Storage {
+                    action: "find",
+                    name: "the directory".to_owned(),
+                    source,
+                })?;
                 if matches!(self.command, Command::Run(Run { force: false, .. })) {
                     doubts::confirm_directory(&path, &absolute)?;
                 }
                 let place = format!("the directory {}", absolute.display());
-                self.run_on(&Place::Directory(Directory::new(absolute)), &place, options)
+                self.run_on(&Archive::in_directory(absolute), &place, options)
                     .await
             }
             Location::Directory(path) => match &self.command {
                 Command::Verify { key_files, .. } => {
-                    inspect::verify_file(&path, &key_files.keys()?, options.output)
+                    let (revision, keys) = verify_file(&path, &key_files.keys()?, &Terminal)?;
+                    summary::print_file(revision, keys, options.output)
                 }
                 Command::Extract(extract) => extract.run(Origin::File(&path)).await,
                 _ => Err(Trouble::Usage(
@@ -260,56 +222,53 @@ impl ArchiveArguments {
         }
     }
 
-    async fn run_on(&self, storage: &Place, place: &str, options: &Options) -> Result<(), Trouble> {
-        match self.run_command(storage, place, options).await {
-            Err(trouble) => Err(key_sets::explain(storage, trouble).await),
-            done => done,
+    async fn run_on(&self, archive: &Archive, place: &str, options: &Options) -> Result<(), Trouble> {
+        let outcome = self.run_command(archive, place, options).await;
+        if let Some(error) = outcome.as_ref().err().and_then(Trouble::specific)
+            && let Some(explained) = archive.explain(error).await
+        {
+            return Err(explained.into());
         }
+        outcome
     }
 
-    async fn run_command(&self, storage: &Place, place: &str, options: &Options) -> Result<(), Trouble> {
+    async fn run_command(&self, archive: &Archive, place: &str, options: &Options) -> Result<(), Trouble> {
         match &self.command {
             Command::Run(run) => {
                 let keys = run.encrypt_to.keys()?;
-                let settings = run::Settings {
+                let settings = Settings {
                     keys: keys.as_ref(),
                     key_texts: run.encrypt_to.texts(),
                     interval: run.interval,
                     full_every: run.full_every,
                     keep: run.keep,
+                    observer: &Terminal,
                 };
                 if let Some(keep) = run.keep.filter(|_| !run.force) {
                     doubts::confirm_keep(keep, run.full_every)?;
                 }
-                run::say(&format!("the archive is {place}"));
-                endpoints::choose(storage, options).await?;
-                let nodes = cluster::Nodes::new(options)?;
-                run::Archiver::run((storage, &nodes), settings, stop_requested()).await
+                Terminal.say(&format!("the archive is {place}"));
+                endpoints::choose(archive, options).await?;
+                let nodes = Nodes::new(options)?;
+                Ok(archive.run(&nodes, settings, stop_requested()).await?)
             }
-            Command::Extract(extract) => extract.run(Origin::Archive(storage)).await,
+            Command::Extract(extract) => extract.run(Origin::Archive(archive)).await,
             Command::Forget => forget(options).await,
-            Command::Status { .. } => {
-                let mut catalog = inspect::status(storage).await?;
-                inspect::print(storage, &catalog, options.output).await?;
-                inspect::excuse_withheld(&mut catalog);
-                Ok(inspect::verdict(&catalog)?)
-            }
-            Command::Verify { key_files, .. } => {
-                let catalog = inspect::verify(storage, &key_files.keys()?).await?;
-                inspect::print(storage, &catalog, options.output).await?;
-                Ok(inspect::verdict(&catalog)?)
-            }
+            Command::Status { .. } => summary::print(archive.status(&Terminal).await?, options.output),
+            Command::Verify { key_files, .. } => summary::print(
+                archive.verify(&key_files.keys()?, &Terminal).await?,
+                options.output,
+            ),
             Command::Log(log) => {
-                let log = log::Log {
+                let log = raftkv_archive::Log {
                     prefix: &output::argument_bytes(&log.prefix),
                     times_us: log.since.unwrap_or(0)..=log.until.unwrap_or(u64::MAX),
-                    format: options.output,
                     keys: &log.key_files.keys()?,
                 };
                 if log.times_us.is_empty() {
                     return Err(Trouble::Usage("--since is later than --until: exchange them"));
                 }
-                log.run(storage).await
+                log::print(archive, &log, options.output).await
             }
         }
     }
@@ -317,7 +276,7 @@ impl ArchiveArguments {
 
 /// What an extract reads.
 enum Origin<'a> {
-    Archive(&'a Place),
+    Archive(&'a Archive),
     /// The file of a backup or of another extract.
     File(&'a Path),
 }
@@ -327,24 +286,32 @@ impl Extract {
         let prefix = self.prefix.as_deref().map(output::argument_bytes);
         let revision = self.revision.map(|revision| Target::Revision(Revision(revision)));
         let encrypt_to = self.encrypt_to.keys()?;
-        let request = extract::Extract {
+        let request = raftkv_archive::Extract {
             target: self.at.map(Target::Time).or(revision).unwrap_or(Target::Newest),
             prefix: prefix.as_deref(),
-            file: &self.file,
             temporary: &self.temporary(),
             keys: &self.key_files.keys()?,
-            encrypt_to: encrypt_to.as_ref(),
+            is_secret: encrypt_to.is_some(),
             keeps_access: self.keep_access,
+            observer: &Terminal,
         };
+        let open = || Copy::encrypted(Some(&self.file), encrypt_to.as_ref());
         let (point, counts) = match (origin, request.prefix) {
-            (Origin::Archive(storage), _) => {
-                let extracted = request.run(storage).await?;
-                (extracted.point.to_string(), extracted.counts)
+            (Origin::Archive(archive), prefix) => {
+                let state = archive.extract(&request).await?;
+                let (point, copy) = (state.point().to_string(), open()?);
+                match prefix {
+                    Some(prefix) => (point, write_export(state.into_keys(), prefix, copy)?),
+                    None => (point, write_state(state, copy)?),
+                }
             }
             (Origin::File(backup), Some(prefix)) => {
                 self.check_for(backup)?;
-                let (revision, counts) = request.run_on_file(backup, prefix)?;
-                (format!("revision {revision}"), counts)
+                let keys = request.read_file(backup)?;
+                (
+                    format!("revision {}", keys.revision()),
+                    write_export(keys, prefix, open()?)?,
+                )
             }
             (Origin::File(_), None) => {
                 return Err(Trouble::Usage(
@@ -386,6 +353,24 @@ impl Extract {
     }
 }
 
+fn write_state(state: State<'_>, mut copy: Copy<'_>) -> Result<Counts, Trouble> {
+    let counts = state.write(|bytes| copy.push(bytes))?;
+    copy.finish().map(|()| counts)
+}
+
+fn write_export(keys: SortedKeys<'_>, prefix: &[u8], mut copy: Copy<'_>) -> Result<Counts, Trouble> {
+    let revision = keys.revision();
+    copy.push(&export::first_line(revision, prefix))?;
+    let counts = keys.export(|kv, remaining| {
+        copy.push(&export::line(
+            &kv,
+            remaining.map_or(Lifetime::Unlimited, Lifetime::Remaining),
+        ))
+    })?;
+    copy.push(&export::last_line(counts.keys, revision))?;
+    copy.finish().map(|()| counts)
+}
+
 /// Returns whether a command line that could not be parsed is meant as an extract to standard output.
 pub(crate) fn is_extract_to_output(line: &[OsString]) -> bool {
     ["archive", "extract", "-"]
@@ -395,7 +380,7 @@ pub(crate) fn is_extract_to_output(line: &[OsString]) -> bool {
 
 /// Makes an import of standard output fail.
 pub(crate) fn mark_failed_extract() {
-    super::export::mark_failure("archive extract");
+    export::mark_failure("archive extract");
 }
 
 /// Waits for Ctrl-C or `SIGTERM`. Without a handler, either ends the process at once, which does no harm.
@@ -423,5 +408,35 @@ fn parse_time(text: &str) -> Result<u64, String> {
                 .map_err(|advice| format!("{advice}; or give a duration before now, such as 10m"))?,
         ),
     };
-    Ok(run::microseconds(time))
+    Ok(u64::try_from(time.as_micros()).unwrap_or(u64::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_has_a_zone_or_is_a_duration() {
+        for text in [
+            "1970-01-01T01:00:01.5+01:00",
+            "1970-01-01T00:00:01.500Z",
+            "1970-01-01 00:00:01.5Z",
+            "1970-01-01 00:00:01.5 UTC",
+        ] {
+            assert_eq!(parse_time(text), Ok(1_500_000), "{text}");
+        }
+        let (earlier, later) = (parse_time("2h").expect("valid"), parse_time("1h").expect("valid"));
+        assert!(parse_time("1h ago").expect("valid") >= later);
+        assert!((3600..3660).contains(&((later - earlier) / 1_000_000)));
+        for text in [
+            "",
+            "5",
+            "noon",
+            "2026-03-01",
+            "2026-03-01T12:00:00",
+            "1969-01-01T00:00:00Z",
+        ] {
+            assert!(parse_time(text).is_err(), "{text}");
+        }
+    }
 }

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::HumanBytes;
+use raftkv_archive::ArchiveError;
 use raftkv_protocol::Revision;
 use raftkv_protocol::backup_file::{RecordReader, Title};
 use raftkv_tls::encryption::{Locked, SecretKeys};
 
-use super::archive::{ArchiveError, confirm_outside_data};
+use super::archive::confirm_outside_data;
 use super::encryption::EncryptTo;
 use crate::connection::Options;
 use crate::input::confirm;

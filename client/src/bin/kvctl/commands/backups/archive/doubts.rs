@@ -4,9 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use humantime::format_duration;
+use raftkv_archive::{Archive, ArchiveError};
 
-use super::error::ArchiveError;
-use super::format::Name;
 use crate::input::confirm;
 use crate::outcome::Trouble;
 
@@ -14,7 +13,7 @@ use crate::outcome::Trouble;
 pub(super) fn refuse_mistyped_bucket(path: &Path) -> Result<(), ArchiveError> {
     let text = path.to_string_lossy();
     let is_bucket = ["s3:", "S3:", "s3//"].iter().any(|start| text.starts_with(start));
-    if !is_bucket || path.join(Name::Identity.to_string()).exists() {
+    if !is_bucket || Archive::exists_in(path) {
         return Ok(());
     }
     let rest = text[2..].trim_start_matches([':', '/']);

@@ -1,10 +1,9 @@
 //! The choice of the endpoints that an archiver uses.
 
+use raftkv_archive::{Archive, Observer};
 use raftkv_client::command_line::described_clusters;
 
-use super::files::read_identity;
-use super::run::say;
-use super::storage::Storage;
+use super::terminal::Terminal;
 use crate::connection::Options;
 use crate::outcome::Trouble;
 
@@ -12,27 +11,27 @@ use crate::outcome::Trouble;
 ///
 /// # Errors
 /// If the archive is new, and the endpoints may belong to several clusters.
-pub(super) async fn choose(storage: &impl Storage, options: &Options) -> Result<(), Trouble> {
+pub(super) async fn choose(archive: &Archive, options: &Options) -> Result<(), Trouble> {
     let mut endpoints = options.endpoints();
     if endpoints.len() == 1 {
         return Ok(());
     }
-    let Some(claim) = read_identity(storage).await? else {
+    let Some(source) = archive.source().await? else {
         return Ok(options.require_one_cluster().await?);
     };
     let mut others = options.client()?.clusters_of_endpoints().await;
-    others.remove(&claim.source.cluster);
+    others.remove(&source.cluster);
     endpoints.retain(|endpoint| !others.values().flatten().any(|other| other == endpoint));
     // If no endpoint can belong to its own cluster, the archiver reports what it finds instead.
     if endpoints.is_empty() {
         return Ok(());
     }
     if !others.is_empty() {
-        say(&format!(
+        Terminal.say(&format!(
             "warning: some endpoints belong to another cluster than this archive, and are not used. Remove them:{}",
             described_clusters(&others)
         ));
     }
-    options.restrict_to(claim.source.cluster, endpoints);
+    options.restrict_to(source.cluster, endpoints);
     Ok(())
 }
