@@ -52,7 +52,7 @@ pub(crate) fn read(
     bar.finish_and_clear();
     let path = path.to_owned();
     read.map_err(|source| match (refusal, Locked::of(&source)) {
-        (Some(trouble), _) => trouble,
+        (Some(error), _) => error,
         (None, Some(reason)) => ArchiveError::LockedFile { path, reason },
         (None, None) => ArchiveError::DamagedFile { path, source },
     })

@@ -180,8 +180,8 @@ impl Cut {
     pub(crate) fn log_time_us(&self) -> u64 {
         let Some(moment) = self.moment else { return 0 };
         let passed_us = self.point().time_us.saturating_sub(moment.time_us);
-        let most_us = self.beyond.map_or(u64::MAX, |beyond| beyond.log_time_us);
-        moment.log_time_us + passed_us.min(most_us.saturating_sub(moment.log_time_us))
+        let max_us = self.beyond.map_or(u64::MAX, |beyond| beyond.log_time_us);
+        moment.log_time_us + passed_us.min(max_us.saturating_sub(moment.log_time_us))
     }
 
     /// Adds the lease of a key of the state, unless the last sample has it.

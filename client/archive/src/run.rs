@@ -126,7 +126,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             }
         };
         tokio::select! {
-            trouble = archiver.keep_archiving(recorder) => Err(trouble),
+            error = archiver.keep_archiving(recorder) => Err(error),
             () = stopped => Ok(()),
         }
     }
@@ -135,15 +135,15 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         // A write of a killed archiver can arrive after the listing, so the first conflict proves no live one.
         let mut is_first = true;
         loop {
-            let Err(trouble) = tokio::select! {
+            let Err(error) = tokio::select! {
                 failed = self.copy_changes(recorder) => failed,
-                trouble = self.check_files() => Err(trouble),
+                error = self.check_files() => Err(error),
                 never = self.take_backups() => match never {},
                 never = self.keep_expiring() => match never {},
                 never = self.report() => match never {},
             };
-            if !matches!(trouble, ArchiveError::OtherWriter) {
-                return trouble;
+            if !matches!(error, ArchiveError::OtherWriter) {
+                return error;
             }
             let has_written = self.written.send_replace(None).is_some();
             if !std::mem::take(&mut is_first) || has_written {
@@ -152,7 +152,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
             }
             recorder = match self.persist(async || self.resume().await).await {
                 Ok(recorder) => recorder,
-                Err(trouble) => return trouble,
+                Err(error) => return error,
             };
         }
     }
@@ -217,9 +217,9 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         self.check_end(&end)?;
         let End { catalog, last } = end;
         self.check_inodes(&catalog).await;
-        if let Err(trouble) = self.claim().await {
-            if !trouble.lacks_space() {
-                return Err(trouble);
+        if let Err(error) = self.claim().await {
+            if !error.lacks_space() {
+                return Err(error);
             }
             self.tidy().await;
             self.delete_old_files().await;
@@ -276,7 +276,7 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
                 Ok(files) => {
                     (newest, silent) = files.last().map_or((newest, silent + 1), |last| (last.number, 0))
                 }
-                Err(trouble) => self.warn(&trouble),
+                Err(error) => self.warn(&error),
             }
             sleep(self.settings.interval * HEARTBEAT_INTERVALS).await;
         }
@@ -433,10 +433,10 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
     ) -> Result<T, ArchiveError> {
         loop {
             match attempt().await {
-                Err(trouble) if trouble.ends_writer() => {
-                    return Err(trouble);
+                Err(error) if error.ends_writer() => {
+                    return Err(error);
                 }
-                Err(trouble) => self.warn(&trouble),
+                Err(error) => self.warn(&error),
                 done => return done,
             }
             sleep(self.settings.interval.min(LONGEST_PAUSE)).await;
@@ -447,14 +447,14 @@ impl<'a, S: Storage, C: Cluster> Archiver<'a, S, C> {
         self.settings.observer.say(message);
     }
 
-    fn warn(&self, trouble: &ArchiveError) {
+    fn warn(&self, error: &ArchiveError) {
         if self
             .warned_at
             .get()
             .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
         {
             self.warned_at.set(Some(Instant::now()));
-            self.say(&format!("{trouble}; the archiver keeps trying"));
+            self.say(&format!("{error}; the archiver keeps trying"));
         }
     }
 

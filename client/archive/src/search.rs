@@ -164,8 +164,8 @@ impl<S: Storage> Search<'_, S> {
         }
     }
 
-    /// Reads at least `least` files, and on until the clock has passed the time. Returns whether all were usable.
-    async fn scan(&mut self, files: &[Listed], least: usize) -> Result<bool, ArchiveError> {
+    /// Reads at least `min` files, and on until the clock has passed the time. Returns whether all were usable.
+    async fn scan(&mut self, files: &[Listed], min: usize) -> Result<bool, ArchiveError> {
         let (mut segments, mut clock) = (Segments::new(self.storage, files, self.keys), Clock::default());
         let (mut count, mut is_complete) = (0, true);
         while let Some(segment) = segments.next().await {
@@ -180,7 +180,7 @@ impl<S: Storage> Search<'_, S> {
             is_complete &= segment.is_some();
             // The first file precedes the time, so the next one can have all that is needed.
             let is_done = segment.map_or(count > 1, |segment| self.passes.take(&mut clock, &segment));
-            if is_done && count >= least {
+            if is_done && count >= min {
                 break;
             }
         }

@@ -88,7 +88,7 @@ async fn extract(storage: &impl Storage, target: Target) -> Result<State, Box<Un
     let file = match extract_file(storage, target).await {
         Ok(file) => file,
         Err(ArchiveError::Unusable(unusable)) => return Err(unusable),
-        Err(trouble) => panic!("{trouble}"),
+        Err(error) => panic!("{error}"),
     };
     let mut reader = StateReader::open(&file[..]).expect("a state file");
     let (mut keys, mut leases) = (Keys::new(), BTreeMap::new());
@@ -188,7 +188,7 @@ async fn an_export_of_an_old_state_lists_no_segments_of_much_later_backups() {
     };
     during(&storage, &world, work).await;
     let backups = catalog(&storage).await.backups;
-    let most = (backups[3].number - backups[1].number) as usize;
+    let max = (backups[3].number - backups[1].number) as usize;
     for revision in (backups[1].revision.0 + 1..backups[2].revision.0).map(Revision) {
         let time_us = world.model.borrow().states[revision.0 as usize - 1].0;
         let targets = [Target::Revision(revision), Target::Time(time_us)];
@@ -199,7 +199,7 @@ async fn an_export_of_an_old_state_lists_no_segments_of_much_later_backups() {
             })
             .await
             .expect("restorable");
-            assert_eq!(storage.listings.take().last(), Some(&most), "{target}");
+            assert_eq!(storage.listings.take().last(), Some(&max), "{target}");
             assert_eq!(exported, revision);
         }
     }
@@ -240,7 +240,7 @@ async fn caught_up(storage: &Memory, world: &World) {
 /// Runs an archiver during `work`, and kills it afterwards.
 async fn during(storage: &Memory, world: &World, work: impl Future<Output = ()>) {
     tokio::select! {
-        trouble = archive(storage, world, SETTINGS) => panic!("{trouble}"),
+        error = archive(storage, world, SETTINGS) => panic!("{error}"),
         () = work => {}
     }
 }
@@ -279,8 +279,8 @@ async fn extracts_equal_the_model_after_kills_lost_answers_gaps_and_second_write
         let (storage, world, mut rng) = (Memory::new(seed), World::new(seed), Rng::with_seed(seed));
         let keep = (seed % 3 == 2).then_some(Duration::from_millis(150));
         let restarting = async || loop {
-            let trouble = archive(&storage, &world, Settings { keep, ..SETTINGS }).await;
-            assert!(!trouble.is_final(), "{trouble}");
+            let error = archive(&storage, &world, Settings { keep, ..SETTINGS }).await;
+            assert!(!error.is_final(), "{error}");
         };
         for _ in 0..12 {
             storage.faults.percent.set([0, 0, 3, 10, 100][rng.usize(..5)]);
@@ -457,20 +457,20 @@ async fn another_cluster_or_an_older_copy_changes_no_file() {
             .retain(|name, _| has_identity || *name >= Folder::Changes.file(0));
         let before = storage.files.borrow().clone();
         for other in [&World::new(6), &other_epoch] {
-            let trouble = archive(&storage, other, SETTINGS).await;
-            assert!(matches!(trouble, ArchiveError::OtherCluster { .. }), "{trouble}");
+            let error = archive(&storage, other, SETTINGS).await;
+            assert!(matches!(error, ArchiveError::OtherCluster { .. }), "{error}");
         }
         assert_eq!(*storage.files.borrow(), before);
     }
-    let trouble = archive(&storage, &World::new(5), SETTINGS).await;
-    assert!(matches!(trouble, ArchiveError::Rewound(_)), "{trouble}");
+    let error = archive(&storage, &World::new(5), SETTINGS).await;
+    assert!(matches!(error, ArchiveError::Rewound(_)), "{error}");
 
     let replaced = async {
         caught_up(&storage, &world).await;
         world.model.borrow_mut().source.cluster.0 += 1;
     };
-    let (trouble, ()) = tokio::join!(archive(&storage, &world, SETTINGS), replaced);
-    assert!(matches!(trouble, ArchiveError::OtherCluster { .. }), "{trouble}");
+    let (error, ()) = tokio::join!(archive(&storage, &world, SETTINGS), replaced);
+    assert!(matches!(error, ArchiveError::OtherCluster { .. }), "{error}");
     assert_eq!(check(&storage, &world, Target::Newest).await, None);
 }
 
@@ -480,8 +480,8 @@ async fn a_storage_that_overwrites_files_is_refused() {
         overwrites: true,
         ..Memory::new(7)
     };
-    let trouble = archive(&storage, &World::new(7), SETTINGS).await;
-    assert!(matches!(trouble, ArchiveError::NoConditionalWrites), "{trouble}");
+    let error = archive(&storage, &World::new(7), SETTINGS).await;
+    assert!(matches!(error, ArchiveError::NoConditionalWrites), "{error}");
 }
 
 #[tokio::test]

@@ -27,7 +27,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const SPARE_KEYS: usize = 16;
 
 /// With more permits than this, reading the keys one by one would cost more than a listing.
-const MOST_SINGLE_READS: usize = 1000;
+const MAX_SINGLE_READS: usize = 1000;
 
 /// Queue with the options for joining it.
 #[derive(Clone, Debug)]
@@ -237,7 +237,7 @@ impl Queue {
     /// permits, the most distant ones may be left out.
     async fn look(&self, place: &Place, waiter: &Waiter<'_>) -> Result<(Vec<KeyValue>, Revision), Error> {
         let count = self.permits.get().saturating_add(SPARE_KEYS);
-        while count <= MOST_SINGLE_READS
+        while count <= MAX_SINGLE_READS
             && let Some(nearest) = waiter.listed_ahead(count)
         {
             let is_all = nearest.len() < count;

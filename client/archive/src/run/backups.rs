@@ -46,9 +46,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             if !self.backup.get().is_some_and(is_recent) {
                 match self.take_backup().await {
                     Ok(()) => pause = self.settings.interval,
-                    Err(trouble) => {
+                    Err(error) => {
                         self.say(&format!(
-                            "the full backup has failed: {trouble}; the next attempt is in {pause:?}"
+                            "the full backup has failed: {error}; the next attempt is in {pause:?}"
                         ));
                         sleep(pause).await;
                         pause = (pause * 2).min(LONGEST_PAUSE);
@@ -82,9 +82,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                 ));
                 Ok(())
             }
-            Err(trouble) => {
+            Err(error) => {
                 upload.abort().await;
-                Err(trouble)
+                Err(error)
             }
         }
     }
@@ -188,8 +188,8 @@ impl<U: Upload> Parts<'_, U> {
     }
 
     /// Uploads parts while the buffer has at least this many bytes.
-    async fn send_from(&mut self, least_bytes: usize) -> Result<(), ArchiveError> {
-        while self.buffer.len() >= least_bytes {
+    async fn send_from(&mut self, min_bytes: usize) -> Result<(), ArchiveError> {
+        while self.buffer.len() >= min_bytes {
             let rest = self.buffer.split_off(self.buffer.len().min(PART_BYTES));
             let part = std::mem::replace(&mut self.buffer, rest);
             self.sent_bytes += part.len() as u64;

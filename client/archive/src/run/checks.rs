@@ -43,11 +43,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
         loop {
             sleep((self.settings.interval * HEARTBEAT_INTERVALS).min(LONGEST_PAUSE)).await;
             match self.check(&mut turn).await {
-                Err(trouble) if trouble.ends_writer() => return trouble,
-                Err(trouble) if self.is_checked.replace(false) => {
-                    self.say(&format!(
-                        "{trouble}; the lag grows until the files can be checked"
-                    ));
+                Err(error) if error.ends_writer() => return error,
+                Err(error) if self.is_checked.replace(false) => {
+                    self.say(&format!("{error}; the lag grows until the files can be checked"));
                 }
                 Ok(()) if !self.is_checked.replace(true) => self.say("the files can be checked again"),
                 Ok(()) | Err(_) => {}

@@ -36,7 +36,7 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
                 "deleted {} that no kept time needs",
                 counted(count, "file")
             )),
-            Err(trouble) => self.say(&format!("old files remain for now: {trouble}")),
+            Err(error) => self.say(&format!("old files remain for now: {error}")),
         }
         for (name, reason) in &problems.0 {
             self.say(&format!(
@@ -48,9 +48,9 @@ impl<S: Storage, C: Cluster> Archiver<'_, S, C> {
             && let name = Folder::Full.file(backup.number)
             && problems.0.contains_key(&name)
             && let last = self.last_number().unwrap_or(backup.number)
-            && let Err(trouble) = self.note_loss(name, problems, backup, last).await
+            && let Err(error) = self.note_loss(name, problems, backup, last).await
         {
-            self.warn(&trouble);
+            self.warn(&error);
         }
     }
 

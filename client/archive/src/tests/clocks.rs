@@ -26,7 +26,7 @@ async fn archived(storage: &Memory, world: &World, work: impl Future<Output = ()
     };
     let full_every = Duration::from_secs(40);
     tokio::select! {
-        trouble = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{trouble}"),
+        error = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{error}"),
         done = timeout(Duration::from_secs(60), work) => done.expect("the archive catches up"),
     }
 }
@@ -64,7 +64,7 @@ async fn restored(storage: &Memory, world: &World, time_us: u64) -> Result<(Revi
     let found = match search::find(storage, &encrypted::secret_keys(), time_us, Scope::From).await {
         Ok(found) => found,
         Err(ArchiveError::Unclear(unclear)) => return Err(Vec::from_iter(unclear.revisions)),
-        Err(trouble) => panic!("{trouble}"),
+        Err(error) => panic!("{error}"),
     };
     let state = extract(storage, Target::Time(time_us)).await.expect("restorable");
     assert_exact(&state, world, Target::Pass(found.pass));

@@ -90,7 +90,7 @@ async fn continue_with(keys: &'static [&'static str], storage: &Memory, world: &
     };
     let full_every = Duration::from_secs(1 << 30);
     tokio::select! {
-        trouble = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{trouble}"),
+        error = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{error}"),
         done = timeout(Duration::from_secs(60), work) => done.expect("the keys get a full backup"),
     }
     catalog(storage).await.chains.last().expect("a chain").end()
@@ -150,7 +150,7 @@ async fn a_return_to_former_keys_gets_a_full_backup() {
 #[tokio::test]
 async fn an_archiver_without_keys_ends_and_changes_no_file() {
     let (storage, world) = (Memory::new(3), World::new(3));
-    let is_refused = |trouble: ArchiveError| matches!(trouble, ArchiveError::Encrypted);
+    let is_refused = |error: ArchiveError| matches!(error, ArchiveError::Encrypted);
     // The first future has read the keys before the second one sets them.
     let (clear, _) = tokio::join!(biased; archive(&storage, &world, SETTINGS), async {
         write_slowly(&storage, &world, 1).await;

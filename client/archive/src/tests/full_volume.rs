@@ -26,7 +26,7 @@ async fn fill(storage: &Memory, world: &World) -> u64 {
 /// Runs an archiver with `--keep` during `work`.
 async fn keeping(storage: &Memory, world: &World, work: impl Future<Output = ()>) {
     tokio::select! {
-        trouble = archive(storage, world, KEEPING) => panic!("{trouble}"),
+        error = archive(storage, world, KEEPING) => panic!("{error}"),
         () = work => {}
     }
 }

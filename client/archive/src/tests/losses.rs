@@ -12,7 +12,7 @@ use crate::storage::{Listed, PAGE_FILES};
 pub(super) async fn without_regular_backups(storage: &Memory, world: &World, work: impl Future<Output = ()>) {
     let full_every = Duration::from_secs(1 << 30);
     tokio::select! {
-        trouble = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{trouble}"),
+        error = archive(storage, world, Settings { full_every, ..SETTINGS }) => panic!("{error}"),
         () = work => {}
     }
 }
@@ -216,6 +216,6 @@ pub(super) async fn an_emptied_archive_that_another_cluster_has_claimed_ends_the
         storage.files.replace([(Name::Identity, identity)].into());
     };
     let both = async { tokio::join!(archive(&storage, &world, SETTINGS), claimed) };
-    let (trouble, ()) = timeout(Duration::from_secs(60), both).await.expect("it ends");
-    assert!(matches!(trouble, ArchiveError::OtherCluster { .. }), "{trouble}");
+    let (error, ()) = timeout(Duration::from_secs(60), both).await.expect("it ends");
+    assert!(matches!(error, ArchiveError::OtherCluster { .. }), "{error}");
 }

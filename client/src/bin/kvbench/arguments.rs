@@ -12,10 +12,10 @@ use crate::clean::CleanArguments;
 use crate::compare::CompareArguments;
 use crate::describe::Describe;
 use crate::distribution::Distribution;
+use crate::error::CommandError;
 use crate::load::{KEY_PREFIX, STAMP_BYTES};
 use crate::settings::{Length, ReadConsistency, Route, Settings, WorkloadName, WriteOnce};
 use crate::target::TargetName;
-use crate::trouble::Trouble;
 use crate::watch::WatchArguments;
 
 /// Text shown after the help. Each paragraph is one line, which the terminal wraps.
@@ -164,7 +164,7 @@ pub(crate) enum Format {
 
 impl Arguments {
     /// Checks the flags and returns the settings they result in.
-    pub(crate) fn settings(&self, workload: WorkloadName) -> Result<Settings, Trouble> {
+    pub(crate) fn settings(&self, workload: WorkloadName) -> Result<Settings, CommandError> {
         self.check()?;
         self.check_workload(workload)?;
         let read_ratio = match workload {
@@ -215,8 +215,8 @@ impl Arguments {
     }
 
     /// Checks the requirements of this workload.
-    fn check_workload(&self, workload: WorkloadName) -> Result<(), Trouble> {
-        let refused = |message: String| Err(Trouble::Usage(message));
+    fn check_workload(&self, workload: WorkloadName) -> Result<(), CommandError> {
+        let refused = |message: String| Err(CommandError::Usage(message));
         if let Some(reason) = self.target.refusal(workload) {
             return refused(reason.to_owned());
         }
@@ -225,9 +225,9 @@ impl Arguments {
                 refused("txn needs --keys of at least 2: it moves an amount between two keys".to_owned())
             }
             WorkloadName::Txn if self.value_bytes < amount::END => {
-                let least = amount::END;
+                let min = amount::END;
                 refused(format!(
-                    "txn needs --value-bytes of at least {least}: each value contains an amount"
+                    "txn needs --value-bytes of at least {min}: each value contains an amount"
                 ))
             }
             WorkloadName::Lease if self.verify => {
@@ -243,17 +243,17 @@ impl Arguments {
         }
     }
 
-    fn check(&self) -> Result<(), Trouble> {
+    fn check(&self) -> Result<(), CommandError> {
         let digits = (self.keys - 1).checked_ilog10().unwrap_or(0) as usize + 1;
         if self.key_bytes < digits {
             let (keys, given) = (self.keys, self.key_bytes);
             let message = format!("{keys} keys need --key-bytes of at least {digits}, not {given}");
-            return Err(Trouble::Usage(message));
+            return Err(CommandError::Usage(message));
         }
-        let least = digits + KEY_PREFIX.len();
-        if self.key_bytes < least && !self.force {
-            return Err(Trouble::Usage(format!(
-                "keys shorter than {least} bytes have no {KEY_PREFIX} prefix, and may overwrite other keys: raise \
+        let min = digits + KEY_PREFIX.len();
+        if self.key_bytes < min && !self.force {
+            return Err(CommandError::Usage(format!(
+                "keys shorter than {min} bytes have no {KEY_PREFIX} prefix, and may overwrite other keys: raise \
                  --key-bytes, or add --force"
             )));
         }
@@ -261,24 +261,24 @@ impl Arguments {
             let message = format!(
                 "--value-bytes must be at least {STAMP_BYTES}: each value contains the number of its write"
             );
-            return Err(Trouble::Usage(message));
+            return Err(CommandError::Usage(message));
         }
         if !(0.0..=1.0).contains(&self.read_ratio) {
             let message = format!("--read-ratio must be from 0 to 1, not {}", self.read_ratio);
-            return Err(Trouble::Usage(message));
+            return Err(CommandError::Usage(message));
         }
         if self.writes == WriteOnce::ExactlyOnce && self.target != TargetName::Native {
             let message =
                 "--writes exactly-once works only with --target native: other targets have no sessions";
-            return Err(Trouble::Usage(message.to_owned()));
+            return Err(CommandError::Usage(message.to_owned()));
         }
         if self.tls.is_on() && self.target != TargetName::Native {
             let message = "TLS works only with --target native: other targets are measured without it";
-            return Err(Trouble::Usage(message.to_owned()));
+            return Err(CommandError::Usage(message.to_owned()));
         }
         if !self.target.supports(self.consistency) {
             let message = "this target does not support that --consistency: its reads are linearizable";
-            return Err(Trouble::Usage(message.to_owned()));
+            return Err(CommandError::Usage(message.to_owned()));
         }
         Ok(())
     }
@@ -298,7 +298,7 @@ impl Arguments {
 
 /// Returns the settings that a command line results in.
 #[cfg(test)]
-pub(crate) fn settings(line: &[&str]) -> Result<Settings, Trouble> {
+pub(crate) fn settings(line: &[&str]) -> Result<Settings, CommandError> {
     let line = CommandLine::try_parse_from(std::iter::once(&"kvbench").chain(line)).expect("it parses");
     let (workload, arguments) = match &line {
         CommandLine::Put(arguments) => (WorkloadName::Put, arguments),
@@ -370,7 +370,7 @@ mod tests {
             &["lease", "--verify"],
             &["put", "--target", "http", "--writes", "exactly-once"],
         ] {
-            assert!(matches!(settings(line), Err(Trouble::Usage(_))), "{line:?}");
+            assert!(matches!(settings(line), Err(CommandError::Usage(_))), "{line:?}");
         }
         assert!(settings(&["put", "--keys", "1000", "--key-bytes", "3", "--force"]).is_ok());
         assert!(settings(&["put", "--keys", "1000", "--key-bytes", "11"]).is_ok());

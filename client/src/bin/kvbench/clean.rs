@@ -5,8 +5,8 @@ use indicatif::HumanCount;
 use raftkv_client::command_line::{TlsOptions, delete_in_portions, endpoints, parse_endpoint};
 use raftkv_client::{Client, Error, KeySpan};
 
+use crate::error::CommandError;
 use crate::load::KEY_PREFIX;
-use crate::trouble::Trouble;
 
 /// Flags of `kvbench clean`.
 #[derive(Args, Debug)]
@@ -18,8 +18,8 @@ pub(crate) struct CleanArguments {
     tls: TlsOptions,
 }
 
-pub(crate) async fn run(arguments: &CleanArguments) -> Result<(), Trouble> {
-    let unavailable = |error: Error| Trouble::Unavailable(error.to_string());
+pub(crate) async fn run(arguments: &CleanArguments) -> Result<(), CommandError> {
+    let unavailable = |error: Error| CommandError::Unavailable(error.to_string());
     let builder = Client::builder().endpoints(endpoints(&arguments.endpoints));
     let client = arguments.tls.apply(builder).build().map_err(unavailable)?;
     let span = KeySpan::prefix(KEY_PREFIX.as_bytes());

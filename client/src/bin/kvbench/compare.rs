@@ -21,10 +21,10 @@ use cell::Cell;
 use statistics::{Outcome, Statistics};
 use store::{Running, StoreName};
 
+use crate::error::CommandError;
 use crate::machine::Machine;
 use crate::run;
 use crate::stop::Stop;
-use crate::trouble::Trouble;
 
 /// Result of a comparison.
 #[derive(Debug)]
@@ -53,18 +53,18 @@ impl Comparison {
 }
 
 /// Runs the comparison within a `LocalSet`. In every case the stores are stopped and their files removed.
-pub(crate) async fn run(arguments: &CompareArguments) -> Result<Comparison, Trouble> {
+pub(crate) async fn run(arguments: &CompareArguments) -> Result<Comparison, CommandError> {
     let plan = arguments.plan()?;
-    let stop = |kind| signal(kind).map_err(Trouble::Runtime);
+    let stop = |kind| signal(kind).map_err(CommandError::Runtime);
     let (mut interrupt, mut terminate) = (stop(SignalKind::interrupt())?, stop(SignalKind::terminate())?);
     tokio::select! {
         outcome = rounds(plan) => outcome,
-        _ = interrupt.recv() => Err(Trouble::Interrupted),
-        _ = terminate.recv() => Err(Trouble::Interrupted),
+        _ = interrupt.recv() => Err(CommandError::Interrupted),
+        _ = terminate.recv() => Err(CommandError::Interrupted),
     }
 }
 
-async fn rounds(plan: Plan) -> Result<Comparison, Trouble> {
+async fn rounds(plan: Plan) -> Result<Comparison, CommandError> {
     let mut results: Vec<StoreResults> = plan
         .stores
         .iter()
@@ -109,8 +109,8 @@ async fn measure(cell: &Cell, plan: &Plan, running: &mut Running) -> Outcome {
             report.map(|report| Outcome::load(&report))
         }
     };
-    outcome.unwrap_or_else(|trouble| {
-        eprintln!("    failed: {trouble}");
-        Outcome::Failed(trouble.to_string())
+    outcome.unwrap_or_else(|error| {
+        eprintln!("    failed: {error}");
+        Outcome::Failed(error.to_string())
     })
 }

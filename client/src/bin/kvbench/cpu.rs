@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use tokio::time::sleep_until;
 
+use crate::error::CommandError;
 use crate::stop::Stop;
-use crate::trouble::Trouble;
 
 /// Unit of CPU times in `/proc`: Linux always reports hundredths of a second there, whatever its own tick.
 const TICK: Duration = Duration::from_millis(10);
@@ -21,10 +21,10 @@ pub(crate) struct CpuTime {
 }
 
 impl CpuTime {
-    fn read(server_pids: &[u32]) -> Result<CpuTime, Trouble> {
+    fn read(server_pids: &[u32]) -> Result<CpuTime, CommandError> {
         let mut servers = Duration::ZERO;
         for pid in server_pids {
-            servers += of_process(*pid).map_err(|source| Trouble::Cpu { pid: *pid, source })?;
+            servers += of_process(*pid).map_err(|source| CommandError::Cpu { pid: *pid, source })?;
         }
         // On systems without /proc the own CPU time is unknown. That is no
         // error, because nobody requested it.
@@ -48,7 +48,7 @@ impl Meter {
         begin: Instant,
         end: Option<Instant>,
         stop: &Stop,
-    ) -> Result<Meter, Trouble> {
+    ) -> Result<Meter, CommandError> {
         // An invalid process id is reported before the run, not after it.
         CpuTime::read(&pids)?;
         sleep_until(begin.into()).await;
@@ -67,7 +67,7 @@ impl Meter {
         Ok(meter)
     }
 
-    pub(crate) fn spent(self) -> Result<CpuTime, Trouble> {
+    pub(crate) fn spent(self) -> Result<CpuTime, CommandError> {
         let end = self.end.map_or_else(|| CpuTime::read(&self.pids), Ok)?;
         Ok(CpuTime {
             servers: end.servers.saturating_sub(self.begin.servers),

@@ -6,7 +6,7 @@ use clap::{CommandFactory, Subcommand};
 use clap_complete::Shell;
 
 use crate::arguments::CommandLine;
-use crate::trouble::Trouble;
+use crate::error::CommandError;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Describe {
@@ -24,7 +24,7 @@ pub(crate) enum Describe {
 }
 
 impl Describe {
-    pub(crate) fn run(&self) -> Result<(), Trouble> {
+    pub(crate) fn run(&self) -> Result<(), CommandError> {
         match self {
             Describe::Completions { shell } => {
                 let mut script = Vec::new();
@@ -33,7 +33,7 @@ impl Describe {
             }
             Describe::Man { directory } => std::fs::create_dir_all(directory)
                 .and_then(|()| clap_mangen::generate_to(CommandLine::command(), directory))
-                .map_err(|source| Trouble::WriteFile {
+                .map_err(|source| CommandError::WriteFile {
                     path: directory.clone(),
                     source,
                 }),

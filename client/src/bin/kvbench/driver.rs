@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use crate::error::CommandError;
 use crate::load::Encoding;
 use crate::operation::{Operation, Seen};
 use crate::schedule::Schedule;
 use crate::target::{Answered, Session, Target};
-use crate::trouble::Trouble;
 use crate::work::Work;
 
 /// Maximum time without a connection before the run is aborted: longer than any election.
@@ -84,20 +84,20 @@ impl<T: Target, W: Work> Driver<T, W> {
     ///
     /// # Errors
     /// If no connection can be made for 30 s, or the target does not support an operation.
-    pub(crate) async fn run(mut self) -> Result<Pace, Trouble> {
+    pub(crate) async fn run(mut self) -> Result<Pace, CommandError> {
         let mut last_use = Instant::now();
         loop {
             match self.target.connect().await {
                 Ok(session) => match self.serve(session).await {
                     Ok(()) => return Ok(self.pace),
-                    Err(Ended::Refused(reason)) => return Err(Trouble::Refused { reason }),
+                    Err(Ended::Refused(reason)) => return Err(CommandError::Refused { reason }),
                     Err(Ended::Lost) => {
                         self.abandon();
                         last_use = Instant::now();
                     }
                 },
                 Err(error) if last_use.elapsed() > GIVE_UP => {
-                    return Err(Trouble::Unavailable(error.to_string()));
+                    return Err(CommandError::Unavailable(error.to_string()));
                 }
                 Err(_) => sleep(RECONNECT_PAUSE).await,
             }

@@ -12,6 +12,7 @@ mod cpu;
 mod describe;
 mod distribution;
 mod driver;
+mod error;
 mod help;
 mod ledger;
 mod load;
@@ -30,7 +31,6 @@ mod series;
 mod settings;
 mod stop;
 mod target;
-mod trouble;
 mod watch;
 mod work;
 
@@ -41,9 +41,9 @@ use raftkv_client::command_line;
 
 use crate::arguments::{Arguments, CommandLine, Format};
 use crate::compare::CompareArguments;
+use crate::error::CommandError;
 use crate::settings::WorkloadName;
 use crate::stop::{INTERRUPTED, Stop};
-use crate::trouble::Trouble;
 use crate::watch::WatchArguments;
 
 fn main() -> ExitCode {
@@ -61,13 +61,13 @@ fn main() -> ExitCode {
         CommandLine::Clean(arguments) => on_one_thread(clean::run(arguments)).map(|()| ExitCode::SUCCESS),
         CommandLine::Describe(describe) => describe.run().map(|()| ExitCode::SUCCESS),
     };
-    outcome.unwrap_or_else(|trouble| {
-        eprintln!("kvbench: {trouble}");
-        trouble.exit_code()
+    outcome.unwrap_or_else(|error| {
+        eprintln!("kvbench: {error}");
+        error.exit_code()
     })
 }
 
-fn benchmark(workload: WorkloadName, arguments: &Arguments) -> Result<ExitCode, Trouble> {
+fn benchmark(workload: WorkloadName, arguments: &Arguments) -> Result<ExitCode, CommandError> {
     let settings = arguments.settings(workload)?;
     let stop = Stop::default();
     let report = on_one_thread(async {
@@ -79,7 +79,7 @@ fn benchmark(workload: WorkloadName, arguments: &Arguments) -> Result<ExitCode, 
         Format::Json => tell(&format!("{}\n", report.json()))?,
     }
     if let Some(path) = &arguments.report {
-        report::write_file(path, &report.html().map_err(Trouble::Plot)?)?;
+        report::write_file(path, &report.html().map_err(CommandError::Plot)?)?;
     }
     Ok(match stop.was_asked() {
         true if !report.is_violated() => ExitCode::from(INTERRUPTED),
@@ -87,12 +87,12 @@ fn benchmark(workload: WorkloadName, arguments: &Arguments) -> Result<ExitCode, 
     })
 }
 
-fn watch(arguments: &WatchArguments) -> Result<ExitCode, Trouble> {
+fn watch(arguments: &WatchArguments) -> Result<ExitCode, CommandError> {
     tell(&on_one_thread(watch::run(arguments))?)?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn compare(arguments: &CompareArguments) -> Result<ExitCode, Trouble> {
+fn compare(arguments: &CompareArguments) -> Result<ExitCode, CommandError> {
     let comparison = on_one_thread(compare::run(arguments))?;
     if let Some(path) = &arguments.out {
         comparison.write(path)?;
@@ -102,18 +102,18 @@ fn compare(arguments: &CompareArguments) -> Result<ExitCode, Trouble> {
 }
 
 /// Prints the result. A closed pipe is not an error: the reader has seen enough.
-fn tell(text: &str) -> Result<(), Trouble> {
+fn tell(text: &str) -> Result<(), CommandError> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Trouble::Tell(error)),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(CommandError::Tell(error)),
         Ok(()) | Err(_) => Ok(()),
     }
 }
 
-fn on_one_thread<T>(work: impl Future<Output = Result<T, Trouble>>) -> Result<T, Trouble> {
+fn on_one_thread<T>(work: impl Future<Output = Result<T, CommandError>>) -> Result<T, CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(Trouble::Runtime)?;
+        .map_err(CommandError::Runtime)?;
     tokio::task::LocalSet::new().block_on(&runtime, work)
 }

@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
+use crate::error::CommandError;
 use crate::ledger::{Acknowledged, Ledger, ReadBack};
 use crate::load::Encoding;
 use crate::operation::{Operation, TransferStep};
 use crate::settings::Settings;
 use crate::target::Answered;
-use crate::trouble::Trouble;
 use crate::work::Work;
 
 /// Maximum number of failed operations before a phase is aborted.
@@ -117,10 +117,10 @@ impl Keys {
         self.failures > MAX_FAILURES || (self.next == self.keys && self.again.is_empty())
     }
 
-    fn finish(&self, phase: &'static str) -> Result<(), Trouble> {
+    fn finish(&self, phase: &'static str) -> Result<(), CommandError> {
         match self.keys - self.done {
             0 => Ok(()),
-            left => Err(Trouble::TooManyFailures {
+            left => Err(CommandError::TooManyFailures {
                 phase,
                 failures: self.failures,
                 left,
@@ -144,7 +144,7 @@ impl Preload {
         }
     }
 
-    pub(crate) fn finish(self) -> Result<History, Trouble> {
+    pub(crate) fn finish(self) -> Result<History, CommandError> {
         self.keys.finish("the preload").map(|()| self.history)
     }
 }
@@ -200,7 +200,7 @@ impl Verify {
         }
     }
 
-    pub(crate) fn finish(self) -> Result<Ledger, Trouble> {
+    pub(crate) fn finish(self) -> Result<Ledger, CommandError> {
         self.keys.finish("reading back").map(|()| self.ledger)
     }
 }

@@ -10,13 +10,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use crate::cpu::CpuTime;
+use crate::error::CommandError;
 use crate::ledger::Ledger;
 use crate::machine::Machine;
 use crate::recorder::{Latencies, Recorder};
 use crate::run::per_second;
 use crate::series::Point;
 use crate::settings::Settings;
-use crate::trouble::Trouble;
 
 /// Maximum number of violations that are listed; the others are only counted.
 const LISTED_VIOLATIONS: usize = 10;
@@ -74,8 +74,8 @@ impl Report {
 }
 
 /// Writes a result to a file.
-pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), Trouble> {
-    std::fs::write(path, text).map_err(|source| Trouble::WriteFile {
+pub(crate) fn write_file(path: &Path, text: &str) -> Result<(), CommandError> {
+    std::fs::write(path, text).map_err(|source| CommandError::WriteFile {
         path: path.to_owned(),
         source,
     })

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::cpu::Meter;
 use crate::driver::{Driver, Pace};
+use crate::error::CommandError;
 use crate::ledger::Ledger;
 use crate::load::Encoding;
 use crate::machine::Machine;
@@ -27,7 +28,6 @@ use crate::target::Etcd;
 #[cfg(feature = "redis")]
 use crate::target::Redis;
 use crate::target::{Http, Native, Target, TargetName};
-use crate::trouble::Trouble;
 use crate::work::Work;
 
 /// Minimum number of clients in the preload and the final check. These phases are not measured, so they can
@@ -35,12 +35,12 @@ use crate::work::Work;
 const BULK_CLIENTS: usize = 256;
 
 /// Runs a benchmark. Must be called within a `LocalSet`.
-pub(crate) async fn run(settings: Settings, stop: &Stop) -> Result<Report, Trouble> {
+pub(crate) async fn run(settings: Settings, stop: &Stop) -> Result<Report, CommandError> {
     let (endpoints, route, consistency) = (&settings.endpoints, settings.route, settings.consistency);
     match settings.target {
         TargetName::Native => {
             let native = Native::new(endpoints, route, consistency, settings.writes, &settings.tls);
-            let native = native.map_err(|error| Trouble::Usage(error.to_string()))?;
+            let native = native.map_err(|error| CommandError::Usage(error.to_string()))?;
             measure(native, settings, stop).await
         }
         TargetName::Http => measure(Http::new(endpoints, route), settings, stop).await,
@@ -51,10 +51,14 @@ pub(crate) async fn run(settings: Settings, stop: &Stop) -> Result<Report, Troub
     }
 }
 
-async fn measure<T: Target + 'static>(target: T, settings: Settings, stop: &Stop) -> Result<Report, Trouble> {
+async fn measure<T: Target + 'static>(
+    target: T,
+    settings: Settings,
+    stop: &Stop,
+) -> Result<Report, CommandError> {
     let target = Rc::new(target);
     let version = target.version().await;
-    let server_version = version.map_err(|error| Trouble::Unavailable(error.to_string()))?;
+    let server_version = version.map_err(|error| CommandError::Unavailable(error.to_string()))?;
 
     let ledger = settings
         .verify
@@ -115,7 +119,7 @@ async fn verify<T: Target + 'static>(
     target: &Rc<T>,
     bulk: &Settings,
     ledger: Ledger,
-) -> Result<Ledger, Trouble> {
+) -> Result<Ledger, CommandError> {
     let (verify, _) = drive(target, Verify::new(bulk, ledger), bulk, None, pending()).await?;
     verify.finish()
 }
@@ -127,7 +131,7 @@ async fn drive<T: Target + 'static, W: Work + 'static>(
     settings: &Settings,
     rate: Option<NonZeroU32>,
     early: impl Future<Output = ()>,
-) -> Result<(W, Vec<Pace>), Trouble> {
+) -> Result<(W, Vec<Pace>), CommandError> {
     let work = Rc::new(RefCell::new(work));
     let begin = Instant::now();
     let pacer = rate.map(|rate| (rate, Pacer::start(begin, rate, settings.connections)));

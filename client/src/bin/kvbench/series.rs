@@ -8,7 +8,7 @@ use crate::settings::Length;
 /// Length of an interval. Runs of less than ten seconds have ten intervals, so that
 /// there are enough points for a line.
 const INTERVAL: Duration = Duration::from_secs(1);
-const LEAST_POINTS: u32 = 10;
+const MIN_POINTS: u32 = 10;
 
 /// Minimum length of an interval. Shorter ones would show single wake-ups of the load generator.
 const SHORTEST_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,7 +46,7 @@ pub(crate) struct Series {
 impl Series {
     pub(crate) fn new(begin: Instant, length: Length) -> Series {
         let interval = match length {
-            Length::Time(duration) => (duration / LEAST_POINTS).clamp(SHORTEST_INTERVAL, INTERVAL),
+            Length::Time(duration) => (duration / MIN_POINTS).clamp(SHORTEST_INTERVAL, INTERVAL),
             Length::Operations(_) => INTERVAL,
         };
         Series {

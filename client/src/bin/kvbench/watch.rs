@@ -19,9 +19,9 @@ use raftkv_protocol::{
 use tokio::task::spawn_local;
 
 use crate::cpu::cpu_of;
+use crate::error::CommandError;
 use crate::load::KEY_PREFIX;
 use crate::recorder::{Latencies, latencies, percentile_us, record};
-use crate::trouble::Trouble;
 
 /// Maximum time for connecting, for starting all watches, and for the last events.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -103,7 +103,7 @@ struct Watch {
 }
 
 /// Runs the benchmark and returns its result as text.
-pub(crate) async fn run(arguments: &WatchArguments) -> Result<String, Trouble> {
+pub(crate) async fn run(arguments: &WatchArguments) -> Result<String, CommandError> {
     let observed = Rc::new(Observed {
         begun: Cell::new(0),
         events: Cell::new(0),
@@ -116,7 +116,7 @@ pub(crate) async fn run(arguments: &WatchArguments) -> Result<String, Trouble> {
         .tls
         .apply(builder)
         .build()
-        .map_err(|error| Trouble::Usage(error.to_string()))?;
+        .map_err(|error| CommandError::Usage(error.to_string()))?;
     let memory_before = memory(arguments)?;
     let begun = Instant::now();
     let watchers = u64::from(arguments.watchers.get());
@@ -163,11 +163,11 @@ pub(crate) async fn run(arguments: &WatchArguments) -> Result<String, Trouble> {
     Ok(text)
 }
 
-async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) -> Result<(), Trouble> {
+async fn wait_until(what: &str, mut holds: impl FnMut() -> bool) -> Result<(), CommandError> {
     let until = Instant::now() + PATIENCE;
     while !holds() {
         if Instant::now() >= until {
-            return Err(Trouble::Unavailable(format!("{what} within {PATIENCE:?}")));
+            return Err(CommandError::Unavailable(format!("{what} within {PATIENCE:?}")));
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
@@ -179,15 +179,15 @@ fn key(number: u64) -> String {
 }
 
 /// Opens the connections and distributes the watches over them.
-async fn begin_all(arguments: &WatchArguments, observed: &Rc<Observed>) -> Result<(), Trouble> {
+async fn begin_all(arguments: &WatchArguments, observed: &Rc<Observed>) -> Result<(), CommandError> {
     let address = Address::from(endpoints(&arguments.endpoints)[0].as_str());
     let dialler = arguments.tls.dialler();
-    let dialler = dialler.map_err(|error| Trouble::Usage(error.to_string()))?;
+    let dialler = dialler.map_err(|error| CommandError::Usage(error.to_string()))?;
     let (watchers, connections) = (arguments.watchers.get(), arguments.connections.get());
     for connection in 0..connections {
         let numbers: Vec<u32> = (connection..watchers).step_by(connections as usize).collect();
         let opened = dialler.open(address.clone(), None, PATIENCE).await;
-        let opened = opened.map_err(|error| Trouble::Unavailable(error.to_string()))?;
+        let opened = opened.map_err(|error| CommandError::Unavailable(error.to_string()))?;
         let spans = arguments.spans;
         let observed = observed.clone();
         spawn_local(async move {
@@ -265,7 +265,11 @@ fn take(watch: &mut Watch, part: &WatchPart, now: Duration, observed: &Observed)
 }
 
 /// Writes at a fixed rate without waiting for earlier answers, and returns the number of acknowledged writes.
-async fn write(arguments: &WatchArguments, client: &Client, observed: &Rc<Observed>) -> Result<u64, Trouble> {
+async fn write(
+    arguments: &WatchArguments,
+    client: &Client,
+    observed: &Rc<Observed>,
+) -> Result<u64, CommandError> {
     let pause = Duration::from_secs(1) / arguments.rate.get();
     let end = Instant::now() + arguments.duration;
     let mut due = tokio::time::Instant::now();
@@ -287,24 +291,24 @@ async fn write(arguments: &WatchArguments, client: &Client, observed: &Rc<Observ
     for write in writes {
         let written = write
             .await
-            .map_err(|error| Trouble::Unavailable(error.to_string()))?;
-        written.map_err(|error| Trouble::Unavailable(error.to_string()))?;
+            .map_err(|error| CommandError::Unavailable(error.to_string()))?;
+        written.map_err(|error| CommandError::Unavailable(error.to_string()))?;
     }
     Ok(count)
 }
 
-fn cpu(arguments: &WatchArguments) -> Result<Option<Duration>, Trouble> {
-    let read = |pid| cpu_of(pid).map_err(|source| Trouble::Cpu { pid, source });
+fn cpu(arguments: &WatchArguments) -> Result<Option<Duration>, CommandError> {
+    let read = |pid| cpu_of(pid).map_err(|source| CommandError::Cpu { pid, source });
     arguments.server_pid.map(read).transpose()
 }
 
 /// Returns the resident memory of the server, in bytes.
-fn memory(arguments: &WatchArguments) -> Result<Option<u64>, Trouble> {
+fn memory(arguments: &WatchArguments) -> Result<Option<u64>, CommandError> {
     let Some(pid) = arguments.server_pid else {
         return Ok(None);
     };
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"));
-    let status = status.map_err(|source| Trouble::Cpu { pid, source })?;
+    let status = status.map_err(|source| CommandError::Cpu { pid, source })?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.trim().parse::<u64>().ok());
     Ok(kib.map(|kib| kib * 1024))

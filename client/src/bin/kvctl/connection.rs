@@ -112,15 +112,15 @@ impl Options {
         self.client_with_time(Duration::ZERO)
     }
 
-    /// Returns a client like [`Options::client`], with a time-out of at least `least`.
-    pub(crate) fn client_with_time(&self, least: Duration) -> Result<Client, Error> {
+    /// Returns a client like [`Options::client`], with a time-out of at least `min`.
+    pub(crate) fn client_with_time(&self, min: Duration) -> Result<Client, Error> {
         let attempts = NonZeroUsize::MIN.saturating_add(self.endpoints().len() + 2);
         let builder = self
             .builder()
             .attempts(attempts)
             .wait_for_leader()
             .writes(Writes::AtMostOnce);
-        with_timeout(builder, self.timeout.max(least)).build()
+        with_timeout(builder, self.timeout.max(min)).build()
     }
 
     /// Returns a client for commands that survive failures: it retries until the time-out, and sends a write

@@ -19,7 +19,7 @@ use raftkv_client::command_line::with_layout;
 
 use crate::arguments::{Arguments, Command, help, hints, prefix_switch};
 use crate::commands::backups::{archive, export};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape;
 
 fn main() -> ExitCode {
@@ -36,22 +36,22 @@ fn main() -> ExitCode {
         hints::with_hint(error, &line).exit()
     });
     let outcome = run(&arguments);
-    if let Err(trouble) = &outcome {
+    if let Err(error) = &outcome {
         if matches!(&arguments.command, Command::Export(export) if export.is_to_output()) {
             export::mark_failure("export");
         }
-        eprintln!("kvctl: {}", escape::for_terminal(trouble.to_string().as_bytes()));
+        eprintln!("kvctl: {}", escape::for_terminal(error.to_string().as_bytes()));
     }
     outcome::exit_code(&outcome)
 }
 
-fn run(arguments: &Arguments) -> Result<Outcome, Trouble> {
+fn run(arguments: &Arguments) -> Result<Outcome, CommandError> {
     #[cfg(unix)]
-    running::signals::end_like_any_process().map_err(Trouble::Runtime)?;
+    running::signals::end_like_any_process().map_err(CommandError::Runtime)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(Trouble::Runtime)?;
+        .map_err(CommandError::Runtime)?;
     let options = &arguments.options;
     if arguments.command.needs_login() {
         options.login.prepare(options.tls.has_token())?;

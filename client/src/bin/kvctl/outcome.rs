@@ -27,7 +27,7 @@ pub(crate) enum Outcome {
 
 /// Failure of a command.
 #[derive(Debug, Error)]
-pub(crate) enum Trouble {
+pub(crate) enum CommandError {
     #[error(transparent)]
     Client(#[from] Error),
     #[error(transparent)]
@@ -57,7 +57,10 @@ pub(crate) enum Trouble {
     #[error("the editor {editor:?} failed ({status}); nothing was written")]
     Editor { editor: OsString, status: ExitStatus },
     #[error("{source}; the edited value is in {}", path.display())]
-    NotSaved { path: PathBuf, source: Box<Trouble> },
+    NotSaved {
+        path: PathBuf,
+        source: Box<CommandError>,
+    },
     #[error("the cluster is not ready after {after:?}: {reason}")]
     NotReady { after: Duration, reason: String },
     #[error("the outcome of the change is unknown ({0}): run kvctl member list before you retry")]
@@ -107,7 +110,7 @@ pub(crate) enum Trouble {
     UndoStopped {
         keys: String,
         flags: String,
-        source: Box<Trouble>,
+        source: Box<CommandError>,
     },
     #[error("the backup failed before it was complete: {source}; run it again")]
     BackupBroken { source: Error },
@@ -129,11 +132,11 @@ pub(crate) enum Trouble {
     NobodyAnswers,
 }
 
-impl Trouble {
-    /// The error in [`Trouble::Specific`], if it has this type.
+impl CommandError {
+    /// The error in [`CommandError::Specific`], if it has this type.
     pub(crate) fn specific<E: std::error::Error + 'static>(&self) -> Option<&E> {
         match self {
-            Trouble::Specific { error, .. } => error.downcast_ref(),
+            CommandError::Specific { error, .. } => error.downcast_ref(),
             _ => None,
         }
     }
@@ -157,72 +160,74 @@ pub(crate) enum Exit {
     OutcomeUnknown = 5,
 }
 
-pub(crate) fn exit_code(outcome: &Result<Outcome, Trouble>) -> ExitCode {
+pub(crate) fn exit_code(outcome: &Result<Outcome, CommandError>) -> ExitCode {
     match outcome {
         Ok(Outcome::CommandEnded(code)) => ExitCode::from(*code),
         outcome => ExitCode::from(exit(outcome) as u8),
     }
 }
 
-fn exit(outcome: &Result<Outcome, Trouble>) -> Exit {
+fn exit(outcome: &Result<Outcome, CommandError>) -> Exit {
     match outcome {
         Ok(Outcome::Done | Outcome::CommandEnded(_)) => Exit::Done,
         Ok(Outcome::NotFound) => Exit::NotFound,
         Ok(Outcome::ConditionFailed) => Exit::ConditionFailed,
         // Exit code 3 promises that nothing was changed.
-        Err(Trouble::Import {
+        Err(CommandError::Import {
             source,
             imported: 1..,
             ..
         }) if exit_of(source) == Exit::Unavailable => Exit::OutcomeUnknown,
-        Err(Trouble::Client(error) | Trouble::Import { source: error, .. }) => exit_of(error),
-        Err(Trouble::Auth(AuthFailure::Request(error))) => exit_of(error),
-        Err(Trouble::Auth(AuthFailure::Refused(error))) => exit_of_refusal(error),
-        Err(Trouble::Auth(_)) => Exit::Usage,
-        Err(Trouble::UserWithoutRoles(_) | Trouble::MembersUnknown(_)) => Exit::OutcomeUnknown,
-        Err(Trouble::Specific { exit, .. }) => *exit,
-        Err(Trouble::NotSaved { source, .. }) => match &**source {
-            Trouble::Client(error) => exit_of(error),
+        Err(CommandError::Client(error) | CommandError::Import { source: error, .. }) => exit_of(error),
+        Err(CommandError::Auth(AuthFailure::Request(error))) => exit_of(error),
+        Err(CommandError::Auth(AuthFailure::Refused(error))) => exit_of_refusal(error),
+        Err(CommandError::Auth(_)) => Exit::Usage,
+        Err(CommandError::UserWithoutRoles(_) | CommandError::MembersUnknown(_)) => Exit::OutcomeUnknown,
+        Err(CommandError::Specific { exit, .. }) => *exit,
+        Err(CommandError::NotSaved { source, .. }) => match &**source {
+            CommandError::Client(error) => exit_of(error),
             _ => Exit::Usage,
         },
         Err(
-            Trouble::NoValue
-            | Trouble::EmptyInput
-            | Trouble::DeletesAll
-            | Trouble::Unconfirmed { .. }
-            | Trouble::Declined { .. }
-            | Trouble::Usage(_)
-            | Trouble::Editor { .. }
-            | Trouble::EmptyKey
-            | Trouble::NothingBetween
-            | Trouble::ReadFile { .. }
-            | Trouble::ReadLines { .. }
-            | Trouble::WriteFile { .. }
-            | Trouble::Mint(_)
-            | Trouble::Token(_)
-            | Trouble::NoTransaction
-            | Trouble::Encoding(_)
-            | Trouble::TooManyKeys { .. }
-            | Trouble::PartlyReadable { .. }
-            | Trouble::NoLines
-            | Trouble::NoGuard
-            | Trouble::Command { .. }
-            | Trouble::ReadInput(_),
+            CommandError::NoValue
+            | CommandError::EmptyInput
+            | CommandError::DeletesAll
+            | CommandError::Unconfirmed { .. }
+            | CommandError::Declined { .. }
+            | CommandError::Usage(_)
+            | CommandError::Editor { .. }
+            | CommandError::EmptyKey
+            | CommandError::NothingBetween
+            | CommandError::ReadFile { .. }
+            | CommandError::ReadLines { .. }
+            | CommandError::WriteFile { .. }
+            | CommandError::Mint(_)
+            | CommandError::Token(_)
+            | CommandError::NoTransaction
+            | CommandError::Encoding(_)
+            | CommandError::TooManyKeys { .. }
+            | CommandError::PartlyReadable { .. }
+            | CommandError::NoLines
+            | CommandError::NoGuard
+            | CommandError::Command { .. }
+            | CommandError::ReadInput(_),
         ) => Exit::Usage,
         // The write was applied, so exit code 3, which promises that nothing was changed, would be wrong.
-        Err(Trouble::WriteAfterChange(_) | Trouble::UndoStopped { .. } | Trouble::DeletedPart { .. }) => {
-            Exit::OutcomeUnknown
-        }
-        // The work done under the lock may be complete or not.
-        Err(Trouble::LockLost | Trouble::LeadershipLost) => Exit::OutcomeUnknown,
         Err(
-            Trouble::BackupBroken { .. }
-            | Trouble::LeaseLost { .. }
-            | Trouble::Write(_)
-            | Trouble::NotReady { .. }
-            | Trouble::Copy(_)
-            | Trouble::Runtime(_)
-            | Trouble::NobodyAnswers,
+            CommandError::WriteAfterChange(_)
+            | CommandError::UndoStopped { .. }
+            | CommandError::DeletedPart { .. },
+        ) => Exit::OutcomeUnknown,
+        // The work done under the lock may be complete or not.
+        Err(CommandError::LockLost | CommandError::LeadershipLost) => Exit::OutcomeUnknown,
+        Err(
+            CommandError::BackupBroken { .. }
+            | CommandError::LeaseLost { .. }
+            | CommandError::Write(_)
+            | CommandError::NotReady { .. }
+            | CommandError::Copy(_)
+            | CommandError::Runtime(_)
+            | CommandError::NobodyAnswers,
         ) => Exit::Unavailable,
     }
 }
@@ -336,9 +341,13 @@ mod tests {
         ];
         for (error, expected) in cases {
             let described = format!("{error}");
-            assert_eq!(exit(&Err(Trouble::Client(error))) as u8, expected, "{described}");
+            assert_eq!(
+                exit(&Err(CommandError::Client(error))) as u8,
+                expected,
+                "{described}"
+            );
         }
-        let import = |imported| Trouble::Import {
+        let import = |imported| CommandError::Import {
             line: 9,
             imported,
             source: rejected(ErrorCode::NoSpace),
@@ -346,9 +355,9 @@ mod tests {
         assert_eq!([0, 8].map(|imported| exit(&Err(import(imported))) as u8), [3, 5]);
         assert_eq!(exit(&Ok(Outcome::Done)) as u8, 0);
         assert_eq!(exit(&Ok(Outcome::NotFound)) as u8, 1);
-        assert_eq!(exit(&Err(Trouble::NoValue)) as u8, 2);
+        assert_eq!(exit(&Err(CommandError::NoValue)) as u8, 2);
         let full = || io::Error::from(io::ErrorKind::StorageFull);
-        assert_eq!(exit(&Err(Trouble::Write(full()))) as u8, 3);
-        assert_eq!(exit(&Err(Trouble::WriteAfterChange(full()))) as u8, 5);
+        assert_eq!(exit(&Err(CommandError::Write(full()))) as u8, 3);
+        assert_eq!(exit(&Err(CommandError::WriteAfterChange(full()))) as u8, 5);
     }
 }

@@ -21,7 +21,7 @@ use clap::ValueEnum;
 use raftkv_client::{Deleted, DeletedRange, KeyValue, Record, Revision, Shape, WatchEvent};
 use serde_json::{Map, Value, json};
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::{escaped, json_text};
 use crate::output::table::Table;
 
@@ -69,18 +69,18 @@ pub(crate) fn as_argument(bytes: &[u8]) -> std::ffi::OsString {
 }
 
 /// Writes an answer. A closed pipe is not an error: the reader has seen enough.
-pub(crate) fn write(bytes: &[u8]) -> Result<(), Trouble> {
+pub(crate) fn write(bytes: &[u8]) -> Result<(), CommandError> {
     write_to(&mut io::stdout().lock(), bytes)
         .map(drop)
-        .map_err(Trouble::Write)
+        .map_err(CommandError::Write)
 }
 
-/// Writes the answer to a change. A failure is reported as [`Trouble::WriteAfterChange`],
+/// Writes the answer to a change. A failure is reported as [`CommandError::WriteAfterChange`],
 /// because the change was applied.
-pub(crate) fn write_change(bytes: &[u8]) -> Result<(), Trouble> {
+pub(crate) fn write_change(bytes: &[u8]) -> Result<(), CommandError> {
     write_to(&mut io::stdout().lock(), bytes)
         .map(drop)
-        .map_err(Trouble::WriteAfterChange)
+        .map_err(CommandError::WriteAfterChange)
 }
 
 fn write_to(out: &mut impl Write, bytes: &[u8]) -> io::Result<Reader> {
@@ -115,15 +115,15 @@ impl Printed {
     }
 
     /// Writes the buffer if it is full.
-    pub(crate) fn write_full(&mut self) -> Result<Reader, Trouble> {
+    pub(crate) fn write_full(&mut self) -> Result<Reader, CommandError> {
         match self.0.len() < WRITTEN_BYTES {
             true => Ok(Reader::Reads),
             false => self.write(),
         }
     }
 
-    pub(crate) fn write(&mut self) -> Result<Reader, Trouble> {
-        let written = write_to(&mut io::stdout().lock(), &self.0).map_err(Trouble::Write);
+    pub(crate) fn write(&mut self) -> Result<Reader, CommandError> {
+        let written = write_to(&mut io::stdout().lock(), &self.0).map_err(CommandError::Write);
         self.0.clear();
         written
     }
@@ -391,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_went_away_is_no_trouble() {
+    fn a_reader_that_went_away_is_no_error() {
         struct Gone(ErrorKind);
         impl Write for Gone {
             fn write(&mut self, _: &[u8]) -> io::Result<usize> {
@@ -402,7 +402,7 @@ mod tests {
             }
         }
         let gone = write_to(&mut Gone(ErrorKind::BrokenPipe), b"value");
-        assert_eq!(gone.expect("no trouble"), Reader::Gone);
+        assert_eq!(gone.expect("no error"), Reader::Gone);
         assert!(write_to(&mut Gone(ErrorKind::StorageFull), b"value").is_err());
     }
 

@@ -10,7 +10,7 @@ use tokio::process::{Child, Command};
 
 use crate::connection::Options;
 use crate::input::guard::{KEY_VARIABLE, TOKEN_VARIABLE};
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output;
 use crate::running::signals::{Asked, Signals};
 
@@ -48,7 +48,7 @@ pub(crate) async fn run_while_held(
     guard: &LockGuard,
     notice: Duration,
     signals: &mut Signals,
-) -> Result<End, Trouble> {
+) -> Result<End, CommandError> {
     let token = guard.token();
     command
         .env(KEY_VARIABLE, output::as_argument(token.key()))
@@ -87,7 +87,7 @@ pub(crate) async fn run_while_held(
     }
     // Processes that the command started may still run.
     running.pass_on(Asked::Kill);
-    running.child.wait().await.map_err(Trouble::Runtime)?;
+    running.child.wait().await.map_err(CommandError::Runtime)?;
     Ok(End::LockLost)
 }
 
@@ -101,11 +101,11 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    pub(crate) fn start(mut command: Command) -> Result<Running, Trouble> {
+    pub(crate) fn start(mut command: Command) -> Result<Running, CommandError> {
         command.kill_on_drop(true);
         #[cfg(unix)]
         command.process_group(0);
-        let child = command.spawn().map_err(|source| Trouble::Command {
+        let child = command.spawn().map_err(|source| CommandError::Command {
             command: command.as_std().get_program().to_owned(),
             source,
         })?;
@@ -116,22 +116,22 @@ impl Running {
             #[cfg(unix)]
             terminal: signals::group(pid)
                 .map_or(Ok(None), terminal::Terminal::share_with)
-                .map_err(Trouble::Runtime)?,
+                .map_err(CommandError::Runtime)?,
         })
     }
 
     /// Waits for the end of the command, and shares the terminal with it meanwhile.
-    pub(crate) async fn wait(&mut self) -> Result<ExitStatus, Trouble> {
+    pub(crate) async fn wait(&mut self) -> Result<ExitStatus, CommandError> {
         #[cfg(unix)]
         if let Some(terminal) = &mut self.terminal {
             let status = tokio::select! {
-                ended = self.child.wait() => ended.map_err(Trouble::Runtime)?,
+                ended = self.child.wait() => ended.map_err(CommandError::Runtime)?,
                 never = terminal.follow() => match never {},
             };
             terminal.pass_back(status);
             return Ok(status);
         }
-        self.child.wait().await.map_err(Trouble::Runtime)
+        self.child.wait().await.map_err(CommandError::Runtime)
     }
 
     /// Sends a signal to the command and its children. It has no effect if they have just ended.

@@ -10,7 +10,7 @@ use raftkv_client::command_line::parse_duration;
 use super::cell::Cell;
 use super::disk;
 use super::store::{Binary, StoreName};
-use crate::trouble::Trouble;
+use crate::error::CommandError;
 
 /// Default cells of the comparison.
 const MATRIX: &str = "put:1,put:16,put:64,put:256,put:1024,get:1,get:64,get:256,mixed:256,open:6500,open:100000,\
@@ -89,7 +89,7 @@ pub(super) struct Plan {
 
 impl CompareArguments {
     /// Checks the flags and finds the stores. `own_directory` is the directory of this program.
-    fn plan_in(&self, own_directory: &Path) -> Result<Plan, Trouble> {
+    fn plan_in(&self, own_directory: &Path) -> Result<Plan, CommandError> {
         let directory = self.dir.clone().unwrap_or_else(|| own_directory.to_owned());
         disk::check(&directory)?;
         let server = self
@@ -110,15 +110,15 @@ impl CompareArguments {
     }
 
     /// Checks the flags and finds the stores; the default paths are beside this program.
-    pub(super) fn plan(&self) -> Result<Plan, Trouble> {
-        let own = std::env::current_exe().map_err(|source| Trouble::Prepare {
+    pub(super) fn plan(&self) -> Result<Plan, CommandError> {
+        let own = std::env::current_exe().map_err(|source| CommandError::Prepare {
             what: "the search for raftkv's server".to_owned(),
             source,
         })?;
         self.plan_in(own.parent().unwrap_or(Path::new(".")))
     }
 
-    fn binaries(&self, server: &Path) -> Result<Vec<Binary>, Trouble> {
+    fn binaries(&self, server: &Path) -> Result<Vec<Binary>, CommandError> {
         let is_wanted = |store: &StoreName| self.stores.is_empty() || self.stores.contains(store);
         let mut binaries = Vec::new();
         for store in StoreName::ALL.into_iter().filter(is_wanted) {
@@ -129,7 +129,7 @@ impl CompareArguments {
                     eprintln!("{store} is not compared: {}", store.absence());
                 }
                 None => {
-                    return Err(Trouble::Usage(format!(
+                    return Err(CommandError::Usage(format!(
                         "{store} can not be compared: {}",
                         store.absence()
                     )));
@@ -168,6 +168,6 @@ mod tests {
     fn without_a_server_there_is_nothing_to_compare() {
         let empty = tempfile::tempdir_in(env!("CARGO_MANIFEST_DIR")).expect("a directory");
         let plan = arguments(&["--stores", "raftkv"]).plan_in(empty.path());
-        assert!(matches!(plan, Err(Trouble::Usage(_))), "{plan:?}");
+        assert!(matches!(plan, Err(CommandError::Usage(_))), "{plan:?}");
     }
 }

@@ -3,17 +3,17 @@
 use std::fs;
 use std::path::Path;
 
-use crate::trouble::Trouble;
+use crate::error::CommandError;
 
 /// Rejects a directory whose file system is in memory, as far as Linux reports it.
-pub(super) fn check(directory: &Path) -> Result<(), Trouble> {
-    let path = directory.canonicalize().map_err(|source| Trouble::Prepare {
+pub(super) fn check(directory: &Path) -> Result<(), CommandError> {
+    let path = directory.canonicalize().map_err(|source| CommandError::Prepare {
         what: format!("data in {}", directory.display()),
         source,
     })?;
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     match file_system(&mounts, &path) {
-        Some(name @ ("tmpfs" | "ramfs")) => Err(Trouble::InMemory {
+        Some(name @ ("tmpfs" | "ramfs")) => Err(CommandError::InMemory {
             path,
             file_system: name.to_owned(),
         }),
@@ -52,7 +52,7 @@ mod tests {
     fn a_directory_that_is_not_there_is_said_to_be_missing() {
         assert!(matches!(
             check(Path::new("/no/such/directory")),
-            Err(Trouble::Prepare { .. })
+            Err(CommandError::Prepare { .. })
         ));
     }
 }

@@ -8,9 +8,9 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::store::Running;
+use crate::error::CommandError;
 use crate::settings::{ReadConsistency, Route, WriteOnce};
 use crate::target::Native;
-use crate::trouble::Trouble;
 
 /// Interval between attempts to write, and so the resolution of the result.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(5);
@@ -21,7 +21,7 @@ const GIVE_UP: Duration = Duration::from_secs(30);
 const REST: Duration = Duration::from_secs(1);
 
 /// Measures the time without writes in each trial.
-pub(super) async fn gaps(running: &mut Running, trials: u32) -> Result<Vec<Duration>, Trouble> {
+pub(super) async fn gaps(running: &mut Running, trials: u32) -> Result<Vec<Duration>, CommandError> {
     let mut gaps = Vec::new();
     for _ in 0..trials {
         gaps.push(gap(running).await?);
@@ -32,8 +32,8 @@ pub(super) async fn gaps(running: &mut Running, trials: u32) -> Result<Vec<Durat
 }
 
 /// Kills the leader, measures the time until another node acknowledges a write, and restarts the killed node.
-async fn gap(running: &mut Running) -> Result<Duration, Trouble> {
-    let unavailable = |error: &dyn std::error::Error| Trouble::Unavailable(error.to_string());
+async fn gap(running: &mut Running) -> Result<Duration, CommandError> {
+    let unavailable = |error: &dyn std::error::Error| CommandError::Unavailable(error.to_string());
     let endpoints = running.endpoints();
     let native = Native::new(
         &endpoints,
@@ -57,7 +57,7 @@ async fn gap(running: &mut Running) -> Result<Duration, Trouble> {
     }
     let node = running.node_at(&leader);
     let node =
-        node.ok_or_else(|| Trouble::Unavailable(format!("the leader {leader} is not a known node")))?;
+        node.ok_or_else(|| CommandError::Unavailable(format!("the leader {leader} is not a known node")))?;
     let begin = Instant::now();
     node.kill();
     let gap = first_write(&clients, begin).await?;
@@ -81,7 +81,7 @@ async fn write(client: Client) -> Result<(), Error> {
 
 /// Writes at every interval through the next surviving node, without waiting for earlier
 /// attempts: one of them may hang.
-async fn first_write(clients: &[Client], begin: Instant) -> Result<Duration, Trouble> {
+async fn first_write(clients: &[Client], begin: Instant) -> Result<Duration, CommandError> {
     let mut ticks = interval(ATTEMPT_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut attempts = JoinSet::new();
@@ -96,7 +96,7 @@ async fn first_write(clients: &[Client], begin: Instant) -> Result<Duration, Tro
             }
         }
         if begin.elapsed() > GIVE_UP {
-            return Err(Trouble::NoFailOver { after: GIVE_UP });
+            return Err(CommandError::NoFailOver { after: GIVE_UP });
         }
     }
 }

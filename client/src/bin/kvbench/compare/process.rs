@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::trouble::Trouble;
+use crate::error::CommandError;
 
 /// Number of output lines that are shown if a server fails.
 const SHOWN_LINES: usize = 20;
@@ -28,7 +28,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn start(start: Start) -> Result<Process, Trouble> {
+    pub(super) fn start(start: Start) -> Result<Process, CommandError> {
         let child = open(&start.log).and_then(|(out, err)| {
             Command::new(&start.program)
                 .args(&start.arguments)
@@ -37,7 +37,7 @@ impl Process {
                 .stderr(err)
                 .spawn()
         });
-        let child = child.map_err(|source| Trouble::Prepare {
+        let child = child.map_err(|source| CommandError::Prepare {
             what: start.name.clone(),
             source,
         })?;
@@ -56,7 +56,7 @@ impl Process {
     }
 
     /// Starts the server again, after killing it if it still runs.
-    pub(super) fn restart(&mut self) -> Result<(), Trouble> {
+    pub(super) fn restart(&mut self) -> Result<(), CommandError> {
         self.kill();
         *self = Process::start(self.start.clone())?;
         Ok(())
@@ -67,8 +67,8 @@ impl Process {
     }
 
     /// Returns the error for a server that is not ready, with its last lines of output.
-    pub(super) fn not_ready(&self) -> Trouble {
-        Trouble::NotReady {
+    pub(super) fn not_ready(&self) -> CommandError {
+        CommandError::NotReady {
             name: self.start.name.clone(),
             output: last_lines(&self.start.log),
         }

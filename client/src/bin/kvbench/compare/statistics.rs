@@ -95,8 +95,8 @@ impl Statistics {
             })
             .map(|gap| gap.as_secs_f64() * 1e3)
             .collect();
-        let most = gaps.iter().copied().fold(0.0, f64::max);
-        median(gaps).map(|median| (median, most))
+        let max = gaps.iter().copied().fold(0.0, f64::max);
+        median(gaps).map(|median| (median, max))
     }
 }
 

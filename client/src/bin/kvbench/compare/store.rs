@@ -11,8 +11,8 @@ use tokio::time::sleep;
 
 use super::ports::free_addresses;
 use super::process::{Process, Start};
+use crate::error::CommandError;
 use crate::target::{self, TargetName};
-use crate::trouble::Trouble;
 
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const READY_PAUSE: Duration = Duration::from_millis(50);
@@ -129,8 +129,8 @@ pub(super) struct Running {
 
 impl Running {
     /// Starts the store without data, and waits until it is ready.
-    pub(super) async fn start(binary: &Binary, directory: &Path) -> Result<Running, Trouble> {
-        let prepare = |source| Trouble::Prepare {
+    pub(super) async fn start(binary: &Binary, directory: &Path) -> Result<Running, CommandError> {
+        let prepare = |source| CommandError::Prepare {
             what: binary.store.to_string(),
             source,
         };
@@ -160,7 +160,7 @@ impl Running {
         Ok(running)
     }
 
-    pub(super) async fn wait_until_ready(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn wait_until_ready(&mut self) -> Result<(), CommandError> {
         let deadline = Instant::now() + READY_TIMEOUT;
         for (node, place) in self.nodes.iter_mut().zip(&self.places) {
             while !is_ready(self.store, place).await {

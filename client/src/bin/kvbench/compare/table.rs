@@ -6,9 +6,9 @@ use std::path::Path;
 use super::cell::Cell;
 use super::statistics::{LoadStatistics, Statistics};
 use super::{Comparison, StoreResults};
+use crate::error::CommandError;
 use crate::plot::{DotPlot, Row, microseconds};
 use crate::report::write_file;
-use crate::trouble::Trouble;
 
 impl Comparison {
     /// Returns two tables: the rates or latencies of each store with their
@@ -21,12 +21,12 @@ impl Comparison {
     }
 
     /// Writes the Markdown file and the plot beside it.
-    pub(crate) fn write(&self, path: &Path) -> Result<(), Trouble> {
+    pub(crate) fn write(&self, path: &Path) -> Result<(), CommandError> {
         let plot_path = path.with_extension("svg");
         let plot_name = plot_path.file_name().unwrap_or_default().to_string_lossy();
         let text = format!("{}\n![operations per second]({plot_name})\n", self.markdown());
         write_file(path, &text)?;
-        write_file(&plot_path, &self.plot().svg().map_err(Trouble::Plot)?)
+        write_file(&plot_path, &self.plot().svg().map_err(CommandError::Plot)?)
     }
 
     fn write_markdown(&self, out: &mut String) -> std::fmt::Result {
@@ -148,8 +148,8 @@ fn write_header(out: &mut String, first: &str, columns: &[&str]) -> std::fmt::Re
 
 /// Formats a cell of the first table.
 fn statistic(cell: &Cell, statistics: &Statistics) -> String {
-    if let Some((median, most)) = statistics.gap_ms() {
-        return format!("{median:.0} ms, at most {most:.0}");
+    if let Some((median, max)) = statistics.gap_ms() {
+        return format!("{median:.0} ms, at most {max:.0}");
     }
     let Some(load) = statistics.load() else {
         return if statistics.failure().is_some() {

@@ -53,8 +53,8 @@ impl DotPlot {
                 .iter()
                 .flat_map(|row| row.values.iter().flatten().copied())
         };
-        let least = values().fold(f64::INFINITY, f64::min).clamp(0.1, 1e9);
-        let most = values().fold(least * 10.0, f64::max);
+        let min = values().fold(f64::INFINITY, f64::min).clamp(0.1, 1e9);
+        let max = values().fold(min * 10.0, f64::max);
         let rows = self.rows.len();
         let height = FRAME_HEIGHT + ROW_HEIGHT * rows as u32;
         let root = SVGBackend::with_string(svg, (WIDTH, height)).into_drawing_area();
@@ -64,7 +64,7 @@ impl DotPlot {
             .margin_right(24)
             .x_label_area_size(44)
             .y_label_area_size(NAME_WIDTH)
-            .build_cartesian_2d((least / 1.5..most * 1.5).log_scale(), -0.5..rows as f64 - 0.5)?;
+            .build_cartesian_2d((min / 1.5..max * 1.5).log_scale(), -0.5..rows as f64 - 0.5)?;
         let text = text_style();
         let grid = Role::Grid.colour();
         chart

@@ -48,18 +48,18 @@ impl LinePlot {
     /// If the plotting crate can not draw it.
     pub(crate) fn svg(&self) -> Result<String, PlotError> {
         let values = self.lines.iter().flat_map(|line| line.points.iter().flatten());
-        let (mut least, mut most) = (f64::INFINITY, 1.0_f64);
+        let (mut min, mut max) = (f64::INFINITY, 1.0_f64);
         for (_, y) in values {
-            least = least.min(*y);
-            most = most.max(*y);
+            min = min.min(*y);
+            max = max.max(*y);
         }
         let mut svg = String::new();
         match self.scale {
-            Scale::Linear => self.draw(&mut svg, 0.0..most * 1.1)?,
+            Scale::Linear => self.draw(&mut svg, 0.0..max * 1.1)?,
             Scale::Logarithmic => {
                 // The range is extended to whole powers of ten, so that at least two values are labelled.
-                let floor = 10_f64.powf(least.min(most).max(0.001).log10().floor());
-                let ceiling = 10_f64.powf(most.log10().ceil()).max(floor * 10.0);
+                let floor = 10_f64.powf(min.min(max).max(0.001).log10().floor());
+                let ceiling = 10_f64.powf(max.log10().ceil()).max(floor * 10.0);
                 self.draw(&mut svg, (floor..ceiling).log_scale())?;
             }
         }

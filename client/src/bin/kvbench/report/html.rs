@@ -17,7 +17,7 @@ th,td{text-align:right;padding:.2rem .8rem;border-bottom:1px solid var(--grid)}t
 ";
 
 /// Minimum number of operations above the last point of the percentile curve; the curve ends there.
-const LEAST_BEYOND: f64 = 1.0;
+const MIN_BEYOND: f64 = 1.0;
 
 impl Report {
     /// Returns the report as an HTML page.
@@ -188,8 +188,8 @@ fn percentiles(report: &Report) -> LinePlot {
 /// the number of operations allows.
 fn curve(latencies: &Latencies) -> Vec<Option<(f64, f64)>> {
     const STEPS_PER_NINE: usize = 20;
-    let most = (latencies.len() as f64 / LEAST_BEYOND).log10();
-    (0..=(most * STEPS_PER_NINE as f64) as usize)
+    let max = (latencies.len() as f64 / MIN_BEYOND).log10();
+    (0..=(max * STEPS_PER_NINE as f64) as usize)
         .map(|step| {
             let nines = step as f64 / STEPS_PER_NINE as f64;
             let percentile = 100.0 * (1.0 - 10_f64.powf(-nines));

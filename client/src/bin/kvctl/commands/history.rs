@@ -11,7 +11,7 @@ use raftkv_client::{Change, Difference, ErrorCode, KeySpan, Revision};
 use serde_json::json;
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, Reader, values};
 pub(crate) use diff::Diff;
@@ -46,14 +46,14 @@ pub(crate) struct History {
 }
 
 impl History {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         match &self.key {
             Some(key) => self.of_key(key, options).await,
             None => self.of_prefix(options).await,
         }
     }
 
-    async fn of_prefix(&self, options: &Options) -> Result<Outcome, Trouble> {
+    async fn of_prefix(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let changes = client.changes(KeySpan::prefix(prefix.as_encoded_bytes()));
@@ -123,7 +123,7 @@ impl History {
         });
     }
 
-    async fn of_key(&self, typed: &OsString, options: &Options) -> Result<Outcome, Trouble> {
+    async fn of_key(&self, typed: &OsString, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         let key = output::argument_bytes(typed);
         let limit = self.limit.unwrap_or(u32::MAX);

@@ -31,7 +31,7 @@ use thiserror::Error;
 
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Exit, Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Exit, Outcome, counted};
 use crate::output::escape::escaped;
 use crate::output::{self, progress};
 use comparison::Comparison;
@@ -160,21 +160,21 @@ pub(crate) enum MigrationError {
     Gap(i64),
 }
 
-impl From<MigrationError> for Trouble {
-    fn from(error: MigrationError) -> Trouble {
+impl From<MigrationError> for CommandError {
+    fn from(error: MigrationError) -> CommandError {
         let exit = match error {
             MigrationError::Flags(_) | MigrationError::Open | MigrationError::Public => Exit::Usage,
             MigrationError::Source(_) => Exit::Unavailable,
             _ => Exit::ConditionFailed,
         };
         let error = Box::new(error);
-        Trouble::Specific { error, exit }
+        CommandError::Specific { error, exit }
     }
 }
 
-impl From<Status> for Trouble {
-    fn from(status: Status) -> Trouble {
-        Trouble::from(if status == COMPACTED {
+impl From<Status> for CommandError {
+    fn from(status: Status) -> CommandError {
+        CommandError::from(if status == COMPACTED {
             MigrationError::Compacted
         } else {
             MigrationError::Source(status)
@@ -183,7 +183,7 @@ impl From<Status> for Trouble {
 }
 
 impl Migrate {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         if self.overwrite && !self.all && self.prefix.as_ref().is_some_and(|prefix| prefix.is_empty()) {
             confirm::wide_write(
                 "the prefix is empty, so --overwrite deletes all keys that etcd does not have",
@@ -225,7 +225,7 @@ impl Migrate {
         login: &Login,
         (source, cluster): (&'a mut Source, u64),
         sizes: &'a Sizes,
-    ) -> Result<Option<Replayer<'a>>, Trouble> {
+    ) -> Result<Option<Replayer<'a>>, CommandError> {
         let is_wanted = self.span() == KeySpan::all() && !self.new_revisions;
         let reason = match Held::find(login).await? {
             Found::Held(_) if !is_wanted => return Err(MigrationError::Held.into()),
@@ -241,9 +241,9 @@ impl Migrate {
             Found::Unfit(reason) => reason,
             Found::Empty(client) => match Replayer::begin((source, cluster), client, sizes).await {
                 Ok(replayer) => return Ok(Some(replayer)),
-                Err(trouble) => match trouble.specific() {
+                Err(error) => match error.specific() {
                     Some(MigrationError::NewRevisions(reason)) => reason.clone(),
-                    _ => return Err(trouble),
+                    _ => return Err(error),
                 },
             },
         };
@@ -261,7 +261,7 @@ impl Migrate {
         login: &Login,
         (source, cluster): (Source, u64),
         sizes: Sizes,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         let client = login.client().await?;
         users::require_protection(&source, &client, &self.span()).await?;
         let mut destination = Destination::open(client, self.span(), cluster).await?;
@@ -303,7 +303,7 @@ struct Migration {
 
 impl Migration {
     /// Writes the keys that differ from the latest state of etcd. Returns the revision of that state.
-    async fn copy(&mut self) -> Result<i64, Trouble> {
+    async fn copy(&mut self) -> Result<i64, CommandError> {
         let revision = self.source.header().await?.revision;
         self.sizes
             .check_all(&mut self.source, &self.destination.span, revision)
@@ -334,7 +334,7 @@ impl Migration {
         mut revision: i64,
         until: i64,
         mut note: impl FnMut(&Bytes, bool),
-    ) -> Result<i64, Trouble> {
+    ) -> Result<i64, CommandError> {
         let shown = progress::keys(None);
         let mut reported = Instant::now();
         while revision < until {
@@ -349,10 +349,10 @@ impl Migration {
                 self.destination.stay_above(revision);
                 if self.destination.takes(&key) {
                     let is_put = event.kind == EventType::Put as i32;
-                    if let Err(trouble) = self.sizes.check(&key, &value) {
+                    if let Err(error) = self.sizes.check(&key, &value) {
                         // The next run must not meet this change again.
                         self.destination.require_new_copy().await?;
-                        return Err(trouble);
+                        return Err(error);
                     }
                     note(&key, is_put);
                     self.destination.add(key, is_put.then_some(value)).await?;

@@ -16,7 +16,7 @@ use raftkv_protocol::{MAX_PASSWORD_BYTES, Secret};
 use raftkv_tls::text::decode;
 
 use crate::input::confirm;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::escaped;
 
 const USER_VARIABLE: &str = "KVCTL_USER";
@@ -58,17 +58,17 @@ fn variable(name: &str) -> Option<String> {
 
 impl LoginOptions {
     /// Obtains the password, if there is a user. A token takes precedence over the user of the environment.
-    pub(crate) fn prepare(&self, has_token: bool) -> Result<(), Trouble> {
+    pub(crate) fn prepare(&self, has_token: bool) -> Result<(), CommandError> {
         let of_environment = || variable(USER_VARIABLE).filter(|_| !has_token);
         let Some(user) = self.login_user.clone().or_else(of_environment) else {
             return match self.password_file {
-                Some(_) => Err(Trouble::Usage("--password-file needs --user NAME")),
+                Some(_) => Err(CommandError::Usage("--password-file needs --user NAME")),
                 None => Ok(()),
             };
         };
         let (user, password) = self.with_password(user)?;
         if user.is_empty() {
-            return Err(Trouble::Usage("the name of --user is empty"));
+            return Err(CommandError::Usage("the name of --user is empty"));
         }
         self.login.get_or_init(|| Login {
             builder: Client::builder().password(&user, &password),
@@ -79,7 +79,7 @@ impl LoginOptions {
     }
 
     /// A colon separates the password, unless a source of the same or a higher rank provides one.
-    fn with_password(&self, user: String) -> Result<(String, String), Trouble> {
+    fn with_password(&self, user: String) -> Result<(String, String), CommandError> {
         let (stored, file) = (variable(PASSWORD_VARIABLE), variable(PASSWORD_FILE_VARIABLE));
         let can_split = self.login_user.is_some() || (stored.is_none() && file.is_none());
         let password = match (&self.password_file, user.split_once(':'), stored, file) {
@@ -139,7 +139,7 @@ pub(crate) struct Unconfirmed {
 }
 
 impl Unconfirmed {
-    pub(crate) fn confirm(self) -> Result<String, Trouble> {
+    pub(crate) fn confirm(self) -> Result<String, CommandError> {
         if let Some(doubt) = &self.doubt {
             confirm::doubtful_argument(
                 doubt,
@@ -152,12 +152,12 @@ impl Unconfirmed {
 
 impl NewPassword {
     /// Obtains the password; `None` with `--no-password`.
-    pub(crate) fn read(&self, user: &str) -> Result<Option<String>, Trouble> {
+    pub(crate) fn read(&self, user: &str) -> Result<Option<String>, CommandError> {
         self.read_unconfirmed(user)?.map(Unconfirmed::confirm).transpose()
     }
 
     /// Like [`NewPassword::read`], for a password that the user may have already.
-    pub(crate) fn read_unconfirmed(&self, user: &str) -> Result<Option<Unconfirmed>, Trouble> {
+    pub(crate) fn read_unconfirmed(&self, user: &str) -> Result<Option<Unconfirmed>, CommandError> {
         let line = match &self.new_password_file {
             _ if self.no_password => return Ok(None),
             Some(path) => Line::read(path)?,
@@ -165,7 +165,7 @@ impl NewPassword {
             None => Line::read(Path::new("-"))?,
         };
         match line.text.len() {
-            0 => Err(Trouble::Usage(
+            0 => Err(CommandError::Usage(
                 "the new password is empty: enter one, or use --no-password for a user without a password",
             )),
             1..=MAX_PASSWORD_BYTES => {
@@ -177,7 +177,7 @@ impl NewPassword {
                     password: line.text,
                 }))
             }
-            _ => Err(Trouble::Usage(
+            _ => Err(CommandError::Usage(
                 "the new password is too long: the maximum is 72 bytes",
             )),
         }
@@ -185,19 +185,21 @@ impl NewPassword {
 }
 
 /// Asks on the terminal, without echo.
-fn ask(question: &str) -> Result<String, Trouble> {
+fn ask(question: &str) -> Result<String, CommandError> {
     let terminal = Term::stderr();
     if !terminal.is_term() {
-        return Err(Trouble::Usage(
+        return Err(CommandError::Usage(
             "no terminal to ask for the password: use --password-file or KVCTL_PASSWORD to log in, and \
              --new-password-file to set one",
         ));
     }
     eprint!("{question}: ");
-    terminal.read_secure_line().map_err(|source| Trouble::ReadLines {
-        path: "the terminal".into(),
-        source,
-    })
+    terminal
+        .read_secure_line()
+        .map_err(|source| CommandError::ReadLines {
+            path: "the terminal".into(),
+            source,
+        })
 }
 
 /// Warns about text that is probably not meant as a part of the password of a login. It stays a part, because existing
@@ -209,7 +211,7 @@ pub(crate) fn warn_about(password: &str, place: &str) {
 }
 
 /// Reads a password that exists already.
-fn first_line(path: &Path) -> Result<String, Trouble> {
+fn first_line(path: &Path) -> Result<String, CommandError> {
     let Line {
         text,
         has_more,
@@ -239,12 +241,12 @@ struct Line {
 
 impl Line {
     /// Reads a line of a file, or of standard input for `-`. The rest of standard input stays available.
-    fn read(path: &Path) -> Result<Line, Trouble> {
+    fn read(path: &Path) -> Result<Line, CommandError> {
         let (name, line) = match path == Path::new("-") {
             true => (Path::new("standard input"), line_of(io::stdin().lock())),
             false => (path, File::open(path).map(BufReader::new).and_then(line_of)),
         };
-        let (text, has_more) = line.map_err(|source| Trouble::ReadLines {
+        let (text, has_more) = line.map_err(|source| CommandError::ReadLines {
             path: name.to_owned(),
             source,
         })?;
@@ -256,10 +258,12 @@ impl Line {
         })
     }
 
-    fn ask_twice(user: &str) -> Result<Line, Trouble> {
+    fn ask_twice(user: &str) -> Result<Line, CommandError> {
         let text = ask(&format!("New password of {}", escaped(user.as_bytes())))?;
         if ask("The same again")? != text {
-            return Err(Trouble::Usage("the two passwords differ; nothing was changed"));
+            return Err(CommandError::Usage(
+                "the two passwords differ; nothing was changed",
+            ));
         }
         Ok(Line {
             text,

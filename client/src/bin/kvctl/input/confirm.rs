@@ -6,28 +6,28 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal};
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Guards a write to a range that begins with the first key. Its flag is `--all`.
-pub(crate) fn wide_write(effect: &str) -> Result<(), Trouble> {
+pub(crate) fn wide_write(effect: &str) -> Result<(), CommandError> {
     guard(effect, "--all")
 }
 
 /// Guards any other change that is probably a mistake. Its flag is `--force`.
-pub(crate) fn doubtful_change(effect: &str) -> Result<(), Trouble> {
+pub(crate) fn doubtful_change(effect: &str) -> Result<(), CommandError> {
     guard(effect, "--force")
 }
 
 /// Like [`doubtful_change`], with a remark that says how to correct the argument.
-pub(crate) fn doubtful_argument(doubt: &str, remark: &str) -> Result<(), Trouble> {
+pub(crate) fn doubtful_argument(doubt: &str, remark: &str) -> Result<(), CommandError> {
     doubtful_change(&format!("{doubt}: {remark}"))
 }
 
-fn guard(effect: &str, flag: &'static str) -> Result<(), Trouble> {
+fn guard(effect: &str, flag: &'static str) -> Result<(), CommandError> {
     match ask(effect) {
         Some(true) => Ok(()),
-        Some(false) => Err(Trouble::Declined { flag }),
-        None => Err(Trouble::Unconfirmed {
+        Some(false) => Err(CommandError::Declined { flag }),
+        None => Err(CommandError::Unconfirmed {
             effect: effect.to_owned(),
             flag,
         }),

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 use raftkv_client::{FencingToken, Revision, Transaction};
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output;
 
 /// Environment variables in which `kvctl lock` passes the lock's key and fencing token to its command.
@@ -22,7 +22,7 @@ pub(crate) struct Guard {
 
 impl Guard {
     /// Returns the transaction, guarded by the lock if `--guarded` is set.
-    pub(crate) fn put_on(&self, transaction: Transaction) -> Result<Transaction, Trouble> {
+    pub(crate) fn put_on(&self, transaction: Transaction) -> Result<Transaction, CommandError> {
         match self.token()? {
             Some(token) => Ok(transaction.guarded_by(&token)),
             None => Ok(transaction),
@@ -30,13 +30,13 @@ impl Guard {
     }
 
     /// The token of the lock if a guard was asked for.
-    pub(crate) fn token(&self) -> Result<Option<FencingToken>, Trouble> {
+    pub(crate) fn token(&self) -> Result<Option<FencingToken>, CommandError> {
         self.guarded.then(of_environment).transpose()
     }
 }
 
-fn of_environment() -> Result<FencingToken, Trouble> {
-    token(std::env::var_os(KEY_VARIABLE), std::env::var_os(TOKEN_VARIABLE)).ok_or(Trouble::NoGuard)
+fn of_environment() -> Result<FencingToken, CommandError> {
+    token(std::env::var_os(KEY_VARIABLE), std::env::var_os(TOKEN_VARIABLE)).ok_or(CommandError::NoGuard)
 }
 
 fn token(key: Option<OsString>, revision: Option<OsString>) -> Option<FencingToken> {

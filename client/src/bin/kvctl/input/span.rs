@@ -6,7 +6,7 @@ use bytes::Bytes;
 use clap::Args;
 use raftkv_client::KeySpan;
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output;
 use crate::output::escape::escaped;
 
@@ -26,7 +26,7 @@ pub(crate) struct SpanArguments {
 
 impl SpanArguments {
     /// Returns the range that the flags select.
-    pub(crate) fn span(&self) -> Result<KeySpan, Trouble> {
+    pub(crate) fn span(&self) -> Result<KeySpan, CommandError> {
         let bytes = |typed: &OsString| output::argument_bytes(typed);
         if let Some(prefix) = &self.prefix {
             return Ok(KeySpan::prefix(&bytes(prefix)));
@@ -36,7 +36,7 @@ impl SpanArguments {
             to: self.to.as_ref().map(bytes),
         };
         match span.is_empty() {
-            true => Err(Trouble::NothingBetween),
+            true => Err(CommandError::NothingBetween),
             false => Ok(span),
         }
     }

@@ -8,7 +8,7 @@ use std::path::Path;
 use raftkv_tls::encryption::{PublicKeys, Sink};
 use tempfile::TempPath;
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Copy that is being written.
 pub(crate) struct Copy<'a> {
@@ -28,7 +28,7 @@ enum Destination {
 
 impl Copy<'_> {
     /// Opens the destination `path`; `-` or `None` means standard output.
-    pub(crate) fn open(path: Option<&Path>) -> Result<Copy<'_>, Trouble> {
+    pub(crate) fn open(path: Option<&Path>) -> Result<Copy<'_>, CommandError> {
         Copy::encrypted(path, None)
     }
 
@@ -36,20 +36,20 @@ impl Copy<'_> {
     pub(crate) fn encrypted<'a>(
         path: Option<&'a Path>,
         keys: Option<&PublicKeys>,
-    ) -> Result<Copy<'a>, Trouble> {
+    ) -> Result<Copy<'a>, CommandError> {
         let path = path.filter(|path| path.as_os_str() != "-");
         let sink = Destination::open(path).and_then(|destination| Sink::new(destination, keys));
-        let sink = sink.map_err(trouble(path))?;
+        let sink = sink.map_err(write_error(path))?;
         Ok(Copy { path, sink })
     }
 
     /// Writes all of `bytes`. A closed pipe is an error, because the copy is incomplete.
-    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
-        self.sink.write_all(bytes).map_err(trouble(self.path))
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), CommandError> {
+        self.sink.write_all(bytes).map_err(write_error(self.path))
     }
 
     /// Completes the copy. A file is synced and then renamed to its final name.
-    pub(crate) fn finish(self) -> Result<(), Trouble> {
+    pub(crate) fn finish(self) -> Result<(), CommandError> {
         let finished = self
             .sink
             .finish()
@@ -57,7 +57,7 @@ impl Copy<'_> {
                 (Destination::File(file, name), Some(path)) => replace(path, &file, name),
                 (mut other, _) => other.flush(),
             });
-        finished.map_err(trouble(self.path))
+        finished.map_err(write_error(self.path))
     }
 }
 
@@ -120,10 +120,10 @@ fn directory_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-fn trouble(path: Option<&Path>) -> impl FnOnce(io::Error) -> Trouble {
+fn write_error(path: Option<&Path>) -> impl FnOnce(io::Error) -> CommandError {
     move |source| match path.map(Path::to_owned) {
-        Some(path) => Trouble::WriteFile { path, source },
-        None => Trouble::Copy(source),
+        Some(path) => CommandError::WriteFile { path, source },
+        None => CommandError::Copy(source),
     }
 }
 

@@ -1,6 +1,6 @@
 //! Keys as the names of files. The path of a key is what follows the prefix.
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The longest name that common file systems accept, in bytes.
 const MAX_NAME_BYTES: usize = 255;
@@ -9,10 +9,10 @@ const MAX_NAME_BYTES: usize = 255;
 const MAX_DEPTH: usize = 100;
 
 /// Fails unless the prefix names a folder. That also refuses the empty prefix of an unset variable.
-pub(crate) fn require_folder(prefix: &[u8]) -> Result<(), Trouble> {
+pub(crate) fn require_folder(prefix: &[u8]) -> Result<(), CommandError> {
     match prefix.ends_with(b"/") {
         true => Ok(()),
-        false => Err(Trouble::Usage(
+        false => Err(CommandError::Usage(
             "the prefix of a directory must end in /, as in --prefix app/",
         )),
     }

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::table::Table;
 use crate::output::{Format, Printed, Reader, document};
 
@@ -54,13 +54,13 @@ impl Report {
     }
 
     /// Writes the items so far.
-    pub(crate) fn write(&mut self) -> Result<Reader, Trouble> {
+    pub(crate) fn write(&mut self) -> Result<Reader, CommandError> {
         self.printed.push(&self.table.take_full());
         self.printed.write()
     }
 
     /// Writes the rest. In JSON, the fields of the object `fields` follow the list.
-    pub(crate) fn finish(&mut self, fields: &Value) -> Result<(), Trouble> {
+    pub(crate) fn finish(&mut self, fields: &Value) -> Result<(), CommandError> {
         self.printed.push(&self.table.take_rows());
         if self.format == Format::Json {
             self.printed.push(b"],");

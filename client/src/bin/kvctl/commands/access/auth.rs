@@ -25,7 +25,7 @@ pub(crate) use self::user::UserArguments;
 pub(crate) use self::whoami::WhoAmI;
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 
 /// Turn authentication on or off, and set the keys that all clients may read
@@ -65,7 +65,7 @@ enum Action {
 }
 
 impl AuthArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let auth = options.client()?.auth();
         let revision = match &self.action {
             Action::Status => {

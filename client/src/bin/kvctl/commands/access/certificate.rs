@@ -25,7 +25,7 @@ use self::files::{Pair, exists};
 use self::index::{Serial, hex};
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 
 /// Create and revoke TLS certificates, signed by your own authority
@@ -96,7 +96,7 @@ struct Place {
 }
 
 impl CertificateArguments {
-    pub(crate) fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         match &self.action {
             Action::Node { name, hosts, place } => {
                 let hosts = hosts.clone();
@@ -109,7 +109,7 @@ impl CertificateArguments {
 }
 
 impl Place {
-    fn issue(&self, options: &Options, name: &str, holder: &Holder) -> Result<Outcome, Trouble> {
+    fn issue(&self, options: &Options, name: &str, holder: &Holder) -> Result<Outcome, CommandError> {
         if !is_holder(name) {
             return Err(CertificateError::Name(name.to_owned()).into());
         }
@@ -155,7 +155,7 @@ impl Place {
 }
 
 /// Guards a renewal that lacks a host of the certificate in the file `former`.
-fn confirm_dropped_hosts(former: &Path, renewed: &str) -> Result<(), Trouble> {
+fn confirm_dropped_hosts(former: &Path, renewed: &str) -> Result<(), CommandError> {
     let kept = hosts_of(renewed.as_bytes()).unwrap_or_default();
     let mut dropped = hosts_of(&std::fs::read(former).unwrap_or_default()).unwrap_or_default();
     dropped.retain(|host| !kept.contains(host));
@@ -185,7 +185,7 @@ fn hosts_of(pem: &[u8]) -> Option<Vec<String>> {
     Some(names.iter().filter_map(host).collect())
 }
 
-fn revoke(options: &Options, target: &Path, directory: &Directory) -> Result<Outcome, Trouble> {
+fn revoke(options: &Options, target: &Path, directory: &Directory) -> Result<Outcome, CommandError> {
     let mut issuer = directory.open()?;
     let (certificate, serials) = select(&mut issuer, target, directory)?;
     issuer.revoke(&serials)?;
@@ -206,7 +206,7 @@ fn select(
     issuer: &mut Issuer<'_>,
     target: &Path,
     directory: &Directory,
-) -> Result<(PathBuf, Vec<Serial>), Trouble> {
+) -> Result<(PathBuf, Vec<Serial>), CommandError> {
     if let Some(name) = target.to_str().filter(|name| is_holder(name)) {
         let file = Pair::of(&directory.path, name).certificate;
         if exists(&file) && issuer.adopt(name)? {

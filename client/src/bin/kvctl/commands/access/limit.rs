@@ -12,7 +12,7 @@ use serde_json::json;
 use super::auth::{listing, mistyped, name};
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, limits};
 
@@ -87,7 +87,7 @@ impl Scope {
 }
 
 impl LimitArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let auth = options.client()?.auth();
         let (text, revision) = match &self.action {
             Action::List => return print(options.output, &auth.limits().await?),
@@ -109,7 +109,7 @@ impl LimitArguments {
 }
 
 impl Set {
-    async fn run(&self, auth: &Auth) -> Result<(String, u64), Trouble> {
+    async fn run(&self, auth: &Auth) -> Result<(String, u64), CommandError> {
         let mut limit = RateLimit::new(self.scope.parsed());
         (limit.calls_per_second, limit.bytes_per_second) = (self.rate, self.bytes);
         limit.duration_ms = self
@@ -168,7 +168,7 @@ fn parse_size(text: &str) -> Result<u64, &'static str> {
     size.ok_or("give a whole number of bytes, optionally with kB, MB, GB, KiB, MiB or GiB")
 }
 
-fn print(format: Format, limits: &[RateLimit]) -> Result<Outcome, Trouble> {
+fn print(format: Format, limits: &[RateLimit]) -> Result<Outcome, CommandError> {
     let row = |limit: &RateLimit| {
         let (kind, value) = limits::scope(limit);
         vec![

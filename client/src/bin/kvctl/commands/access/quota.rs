@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::auth::{listing, name};
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Outcome, counted};
 use crate::output::{self, Format};
 
 /// Stands before the hash of a client whose name the cluster no longer has.
@@ -51,7 +51,7 @@ enum Action {
 }
 
 impl QuotaArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         match &self.action {
             Action::List => print(options.output, &client.holdings().await?),
@@ -75,7 +75,7 @@ fn owner_of(label: &str) -> Owner {
     owner.unwrap_or_else(|| Owner::of(label))
 }
 
-fn print(format: Format, holdings: &[(Holding, Occupied)]) -> Result<Outcome, Trouble> {
+fn print(format: Format, holdings: &[(Holding, Occupied)]) -> Result<Outcome, CommandError> {
     let format = match format {
         // Three bare numbers tell a person nothing.
         Format::Text if io::stdout().is_terminal() => Format::Table,
@@ -115,7 +115,7 @@ fn print(format: Format, holdings: &[(Holding, Occupied)]) -> Result<Outcome, Tr
     )
 }
 
-async fn release(client: &Client, owner: Option<Owner>, format: Format) -> Result<Outcome, Trouble> {
+async fn release(client: &Client, owner: Option<Owner>, format: Format) -> Result<Outcome, CommandError> {
     let (leases, deleted, sessions) = match owner {
         Some(owner) => end_leases_and_sessions(client, owner).await?,
         None => (0, 0, 0),
@@ -147,7 +147,7 @@ async fn release(client: &Client, owner: Option<Owner>, format: Format) -> Resul
 }
 
 /// Returns the numbers of the leases, of their keys, and of the sessions.
-async fn end_leases_and_sessions(client: &Client, owner: Owner) -> Result<(usize, u64, usize), Trouble> {
+async fn end_leases_and_sessions(client: &Client, owner: Owner) -> Result<(usize, u64, usize), CommandError> {
     let (mut leases, mut deleted, mut after) = (0, 0, LeaseId(0));
     loop {
         let ids = Vec::from_iter(client.leases(after).await?.iter().map(|lease| lease.id));
@@ -175,7 +175,7 @@ async fn end_leases_and_sessions(client: &Client, owner: Owner) -> Result<(usize
 }
 
 /// Returns the number of deleted keys.
-async fn execute(client: &Client, commands: Vec<Command<'static>>) -> Result<u64, Trouble> {
+async fn execute(client: &Client, commands: Vec<Command<'static>>) -> Result<u64, CommandError> {
     let calls = stream::iter(commands).map(|command| client.release(command));
     let deleted: Vec<u64> = calls.buffer_unordered(IN_FLIGHT).try_collect().await?;
     Ok(deleted.iter().sum())

@@ -13,7 +13,7 @@ use crate::commands::access::auth;
 use crate::commands::access::auth::{Change, Lockout};
 use crate::connection::Options;
 use crate::input::times::parse_time;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 
 /// Issue, list and revoke tokens, with which users log in
@@ -70,7 +70,7 @@ impl TokenArguments {
         matches!(self.action, Action::ForAccessFile(_))
     }
 
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let auth = || options.client().map(|client| client.auth());
         match &self.action {
             Action::ForAccessFile(FileToken { name, expires }) => create(options, name, *expires),
@@ -107,7 +107,7 @@ fn print_issued(
     user: &str,
     token: &Token,
     expires: Option<Expiry>,
-) -> Result<Outcome, Trouble> {
+) -> Result<Outcome, CommandError> {
     let (token, expires) = (token.secret(), expires.map(|expiry| expiry.to_string()));
     output::write_change(&match format {
         Format::Json => {
@@ -125,7 +125,7 @@ fn print_issued(
     Ok(Outcome::Done)
 }
 
-fn list(format: Format, tokens: &[TokenInfo]) -> Result<Outcome, Trouble> {
+fn list(format: Format, tokens: &[TokenInfo]) -> Result<Outcome, CommandError> {
     let row = |token: &TokenInfo| {
         let expires = token.expires.map_or("-".to_owned(), auth::time);
         vec![
@@ -148,7 +148,7 @@ fn list(format: Format, tokens: &[TokenInfo]) -> Result<Outcome, Trouble> {
     )
 }
 
-fn create(options: &Options, name: &str, expires: Option<Expiry>) -> Result<Outcome, Trouble> {
+fn create(options: &Options, name: &str, expires: Option<Expiry>) -> Result<Outcome, CommandError> {
     let token = Token::generate()?;
     let token = token.secret();
     let expires = expires.map(|expiry| expiry.to_string());

@@ -23,7 +23,7 @@ use super::encryption::{EncryptTo, KeyFiles};
 use super::export;
 use crate::connection::Options;
 use crate::input::times;
-use crate::outcome::{Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Outcome, counted};
 use crate::output::copy::Copy;
 use crate::output::{self, Format};
 use crate::running::signals::{Asked, Signals};
@@ -155,7 +155,7 @@ struct Log {
     key_files: KeyFiles,
 }
 
-async fn forget(options: &Options) -> Result<(), Trouble> {
+async fn forget(options: &Options) -> Result<(), CommandError> {
     let revision = options.client()?.auth().forget_archive().await?;
     output::write_change(&match options.output {
         Format::Text | Format::Table => b"the cluster expects no archive\n".to_vec(),
@@ -170,7 +170,7 @@ impl ArchiveArguments {
         matches!(self.command, Command::Run(_) | Command::Forget)
     }
 
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let outcome = self.open_and_run(options).await;
         if outcome.is_err()
             && matches!(&self.command, Command::Extract(extract) if extract.file == Path::new("-"))
@@ -180,7 +180,7 @@ impl ArchiveArguments {
         outcome.map(|()| Outcome::Done)
     }
 
-    async fn open_and_run(&self, options: &Options) -> Result<(), Trouble> {
+    async fn open_and_run(&self, options: &Options) -> Result<(), CommandError> {
         let (Command::Run(Run { url, .. })
         | Command::Extract(Extract { url, .. })
         | Command::Status { url }
@@ -215,16 +215,16 @@ impl ArchiveArguments {
                     summary::print_file(revision, keys, options.output)
                 }
                 Command::Extract(extract) => extract.run(Origin::File(&path)).await,
-                _ => Err(Trouble::Usage(
+                _ => Err(CommandError::Usage(
                     "the URL names a file, but an archive is a directory",
                 )),
             },
         }
     }
 
-    async fn run_on(&self, archive: &Archive, place: &str, options: &Options) -> Result<(), Trouble> {
+    async fn run_on(&self, archive: &Archive, place: &str, options: &Options) -> Result<(), CommandError> {
         let outcome = self.run_command(archive, place, options).await;
-        if let Some(error) = outcome.as_ref().err().and_then(Trouble::specific)
+        if let Some(error) = outcome.as_ref().err().and_then(CommandError::specific)
             && let Some(explained) = archive.explain(error).await
         {
             return Err(explained.into());
@@ -232,7 +232,12 @@ impl ArchiveArguments {
         outcome
     }
 
-    async fn run_command(&self, archive: &Archive, place: &str, options: &Options) -> Result<(), Trouble> {
+    async fn run_command(
+        &self,
+        archive: &Archive,
+        place: &str,
+        options: &Options,
+    ) -> Result<(), CommandError> {
         match &self.command {
             Command::Run(run) => {
                 let keys = run.encrypt_to.keys()?;
@@ -266,7 +271,9 @@ impl ArchiveArguments {
                     keys: &log.key_files.keys()?,
                 };
                 if log.times_us.is_empty() {
-                    return Err(Trouble::Usage("--since is later than --until: exchange them"));
+                    return Err(CommandError::Usage(
+                        "--since is later than --until: exchange them",
+                    ));
                 }
                 log::print(archive, &log, options.output).await
             }
@@ -282,7 +289,7 @@ enum Origin<'a> {
 }
 
 impl Extract {
-    async fn run(&self, origin: Origin<'_>) -> Result<(), Trouble> {
+    async fn run(&self, origin: Origin<'_>) -> Result<(), CommandError> {
         let prefix = self.prefix.as_deref().map(output::argument_bytes);
         let revision = self.revision.map(|revision| Target::Revision(Revision(revision)));
         let encrypt_to = self.encrypt_to.keys()?;
@@ -314,7 +321,7 @@ impl Extract {
                 )
             }
             (Origin::File(_), None) => {
-                return Err(Trouble::Usage(
+                return Err(CommandError::Usage(
                     "a backup file can be restored as it is; to extract some of its keys, add --prefix",
                 ));
             }
@@ -328,14 +335,14 @@ impl Extract {
     }
 
     /// Refuses the arguments that do not suit the file of a backup.
-    fn check_for(&self, backup: &Path) -> Result<(), Trouble> {
+    fn check_for(&self, backup: &Path) -> Result<(), CommandError> {
         if self.at.is_some() || self.revision.is_some() {
-            return Err(Trouble::Usage(
+            return Err(CommandError::Usage(
                 "a backup file has one state: omit --at and --revision, or use an archive",
             ));
         }
         match (backup.canonicalize(), self.file.canonicalize()) {
-            (Ok(backup), Ok(file)) if backup == file => Err(Trouble::Usage(
+            (Ok(backup), Ok(file)) if backup == file => Err(CommandError::Usage(
                 "the extract would replace the backup: choose another file",
             )),
             _ => Ok(()),
@@ -353,12 +360,12 @@ impl Extract {
     }
 }
 
-fn write_state(state: State<'_>, mut copy: Copy<'_>) -> Result<Counts, Trouble> {
+fn write_state(state: State<'_>, mut copy: Copy<'_>) -> Result<Counts, CommandError> {
     let counts = state.write(|bytes| copy.push(bytes))?;
     copy.finish().map(|()| counts)
 }
 
-fn write_export(keys: SortedKeys<'_>, prefix: &[u8], mut copy: Copy<'_>) -> Result<Counts, Trouble> {
+fn write_export(keys: SortedKeys<'_>, prefix: &[u8], mut copy: Copy<'_>) -> Result<Counts, CommandError> {
     let revision = keys.revision();
     copy.push(&export::first_line(revision, prefix))?;
     let counts = keys.export(|kv, remaining| {

@@ -16,12 +16,12 @@ use super::archive::confirm_outside_data;
 use super::encryption::EncryptTo;
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::copy::Copy;
 use crate::output::progress;
 
 /// Minimum time-out: the server sends the first piece only after it has flushed its memory to disk.
-pub(crate) const LEAST_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const MIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Write a backup of the whole store to a file, for `raftkv restore`
 ///
@@ -46,13 +46,13 @@ pub(crate) struct Backup {
 }
 
 impl Backup {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let keys = self.encrypt_to.keys()?;
         let is_guarded = !self.force && self.file != Path::new("-");
         if is_guarded {
             confirm_outside_data(&self.file)?;
         }
-        let client = options.client_with_time(LEAST_TIMEOUT)?;
+        let client = options.client_with_time(MIN_TIMEOUT)?;
         let waiting = progress::activity("the server prepares the backup");
         let backup = match self.stale {
             true => client.stale_backup().await?,
@@ -106,9 +106,9 @@ struct Copied {
 }
 
 /// Checks and copies all pieces, each with its length before it.
-async fn copy_pieces(mut backup: raftkv_client::Backup, copy: &mut Copy<'_>) -> Result<Copied, Trouble> {
+async fn copy_pieces(mut backup: raftkv_client::Backup, copy: &mut Copy<'_>) -> Result<Copied, CommandError> {
     let bar = progress::bytes();
-    let broken = |source| Trouble::BackupBroken { source };
+    let broken = |source| CommandError::BackupBroken { source };
     let (mut title, mut reader) = (None, RecordReader::default());
     while let Some(piece) = backup.next().await.map_err(broken)? {
         match title {

@@ -8,7 +8,7 @@ use clap::error::{Error, ErrorKind};
 use clap::{Arg, Args, Command};
 use raftkv_tls::encryption::{KeyError, PublicKeys, SecretKeys};
 
-use crate::outcome::{Exit, Trouble};
+use crate::outcome::{CommandError, Exit};
 
 /// `--encrypt-to`
 #[derive(Args, Debug)]
@@ -19,7 +19,7 @@ pub(crate) struct EncryptTo {
 }
 
 impl EncryptTo {
-    pub(super) fn keys(&self) -> Result<Option<PublicKeys>, Trouble> {
+    pub(super) fn keys(&self) -> Result<Option<PublicKeys>, CommandError> {
         PublicKeys::parse(&self.encrypt_to).map_err(usage)
     }
 
@@ -61,7 +61,7 @@ pub(crate) struct KeyFiles {
 }
 
 impl KeyFiles {
-    pub(super) fn keys(&self) -> Result<SecretKeys, Trouble> {
+    pub(super) fn keys(&self) -> Result<SecretKeys, CommandError> {
         SecretKeys::read(&self.key_file).map_err(usage)
     }
 
@@ -70,7 +70,7 @@ impl KeyFiles {
     }
 }
 
-fn usage(error: KeyError) -> Trouble {
+fn usage(error: KeyError) -> CommandError {
     let (error, exit) = (Box::new(error), Exit::Usage);
-    Trouble::Specific { error, exit }
+    CommandError::Specific { error, exit }
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::archive::confirm_outside_data;
 use crate::connection::Options;
 use crate::connection::rights::readable_parts;
-use crate::outcome::{Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Outcome, counted};
 use crate::output::copy::Copy;
 use crate::output::{self, progress, spans};
 
@@ -61,29 +61,29 @@ impl Export {
             .is_none_or(|file| names.iter().any(|name| file.as_os_str() == *name))
     }
 
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         if let Some(file) = self.file.as_ref().filter(|_| !self.force && !self.is_to_output()) {
             confirm_outside_data(file)?;
         }
         let client = options.client()?;
         match self.export(&client, options).await {
-            Err(Trouble::Client(error)) => Err(self.explained(&client, error).await),
+            Err(CommandError::Client(error)) => Err(self.explained(&client, error).await),
             outcome => outcome,
         }
     }
 
     /// Adds the prefixes that the client can export, if it lacks the rights for a part of the range. An export of only
     /// that part would pass for a complete copy.
-    async fn explained(&self, client: &Client, source: Error) -> Trouble {
+    async fn explained(&self, client: &Client, source: Error) -> CommandError {
         let parts = readable_parts(client, self.span(), &source).await;
         let flag = |prefix: Bytes| format!("--prefix {}", shell_word(output::as_argument(&prefix)));
         match spans::listed(parts.iter().flat_map(whole_prefixes).map(flag)) {
             prefixes if prefixes.is_empty() => source.into(),
-            prefixes => Trouble::PartlyReadable { prefixes },
+            prefixes => CommandError::PartlyReadable { prefixes },
         }
     }
 
-    async fn export(&self, client: &Client, options: &Options) -> Result<Outcome, Trouble> {
+    async fn export(&self, client: &Client, options: &Options) -> Result<Outcome, CommandError> {
         // Counting scans the range in the cluster, so it is done only if a terminal shows the progress.
         let count = match io::stderr().is_terminal() {
             true => {

@@ -31,7 +31,7 @@ use self::writer::{Batch, Counts, Writer};
 use super::encryption::KeyFiles;
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Outcome, counted};
 use crate::output::{self, Format, advice, progress};
 
 /// Set keys from JSON: the output of export, consul kv export or etcdctl get -w json
@@ -83,7 +83,7 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let mut input = self.open()?;
         let shown = progress::activity("checking the input");
         let decoder = decoder_for(&mut input, self.format).map_err(|error| self.unreadable(error))?;
@@ -108,7 +108,7 @@ impl Import {
     }
 
     /// Refuses an input whose records are valid, but which is probably not what the user thinks.
-    fn judge(&self, decoder: &Decoder) -> Result<(), Trouble> {
+    fn judge(&self, decoder: &Decoder) -> Result<(), CommandError> {
         let gap = decoder.gap();
         if self.require_complete && (gap.is_some() || !decoder.has_end()) {
             let no_end = || "the input has no end line, which --require-complete demands".to_owned();
@@ -127,7 +127,7 @@ impl Import {
         (mut input, mut decoder): (Input, Decoder),
         records: u64,
         writer: &mut Writer<'_>,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         // The lines of a dry run would break the bar.
         let bar = match self.dry_run && io::stdout().is_terminal() {
             true => ProgressBar::hidden(),
@@ -147,7 +147,7 @@ impl Import {
         };
         let parser = std::thread::Builder::new()
             .spawn(parse)
-            .map_err(Trouble::Runtime)?;
+            .map_err(CommandError::Runtime)?;
         let mut sent = 0;
         while let Some(batch) = batches.recv().await {
             sent += batch.records();
@@ -169,24 +169,24 @@ impl Import {
         self.file.as_deref().filter(|path| path.as_os_str() != "-")
     }
 
-    fn open(&self) -> Result<Input, Trouble> {
+    fn open(&self) -> Result<Input, CommandError> {
         let keys = self.key_files.keys()?;
         match self.path() {
             Some(path) => Input::open(path, keys).map_err(|error| self.unreadable(error.into())),
-            None if self.file.is_none() && io::stdin().is_terminal() => Err(Trouble::NoLines),
+            None if self.file.is_none() && io::stdin().is_terminal() => Err(CommandError::NoLines),
             None => Ok(Input::of_pipe(io::stdin(), keys)),
         }
     }
 
-    fn unreadable(&self, error: Unreadable) -> Trouble {
+    fn unreadable(&self, error: Unreadable) -> CommandError {
         unreadable(self.path(), error)
     }
 }
 
 /// Describes the failure to read a file, or else standard input.
-fn unreadable(path: Option<&Path>, error: Unreadable) -> Trouble {
+fn unreadable(path: Option<&Path>, error: Unreadable) -> CommandError {
     match error {
-        Unreadable::Io(source) => Trouble::ReadLines {
+        Unreadable::Io(source) => CommandError::ReadLines {
             path: path.unwrap_or(Path::new("standard input")).to_owned(),
             source,
         },

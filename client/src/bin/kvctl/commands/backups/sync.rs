@@ -21,7 +21,7 @@ use super::encryption::KeyFiles;
 use super::import::whole;
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Outcome, counted};
 use crate::output::advice;
 use crate::output::escape::in_quotes;
 use crate::output::{self, file_names};
@@ -75,7 +75,7 @@ pub(crate) struct SyncArguments {
 }
 
 impl SyncArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let source = self.source()?;
         // With a session, the write survives a change of leader.
         let client = match self.apply {
@@ -108,7 +108,7 @@ impl SyncArguments {
         Ok(Outcome::Done)
     }
 
-    fn source(&self) -> Result<Source, Trouble> {
+    fn source(&self) -> Result<Source, CommandError> {
         let prefix = output::argument_bytes(&self.prefix);
         let source = if self.source.as_os_str() != "-" && self.source.is_dir() {
             file_names::require_folder(&prefix)?;
@@ -129,7 +129,7 @@ impl SyncArguments {
         Ok(source)
     }
 
-    fn export(&self) -> Result<Source, Trouble> {
+    fn export(&self) -> Result<Source, CommandError> {
         let prefix = output::argument_bytes(&self.prefix);
         let mut records = whole::read(&self.source, self.key_files.keys()?, &prefix)?;
         if records.outside > 0 {
@@ -155,7 +155,12 @@ impl SyncArguments {
     }
 
     /// Compares the source with the prefix at a revision, or else with its present state.
-    async fn plan(&self, client: &Client, source: &Source, at: Option<Revision>) -> Result<Plan, Trouble> {
+    async fn plan(
+        &self,
+        client: &Client,
+        source: &Source,
+        at: Option<Revision>,
+    ) -> Result<Plan, CommandError> {
         let mut range = client.range(KeySpan::prefix(&source.prefix)).with_lifetimes();
         if let Some(revision) = at {
             range = range.at_revision(revision);
@@ -180,19 +185,19 @@ impl SyncArguments {
         source: &Source,
         plan: &Plan,
         since: Revision,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         match self.plan(client, source, Some(since)).await {
             Ok(earlier) if earlier.basis == plan.basis => Ok(()),
             Ok(_) => Err(SyncError::Changed(since).into()),
-            Err(Trouble::Client(error)) if error.code() == Some(ErrorCode::Compacted) => {
+            Err(CommandError::Client(error)) if error.code() == Some(ErrorCode::Compacted) => {
                 Err(SyncError::Forgotten(since).into())
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
         }
     }
 
     /// Returns the transactions of a plan, or the reason why the cluster would refuse it.
-    async fn transactions(&self, client: &Client, plan: &Plan) -> Result<Vec<Transaction>, Trouble> {
+    async fn transactions(&self, client: &Client, plan: &Plan) -> Result<Vec<Transaction>, CommandError> {
         let limits = client.node_info().await?.limits();
         match transactions(plan, &limits)? {
             portions if portions.len() > 1 && !self.in_portions => Err(too_large(&limits).into()),
@@ -210,7 +215,7 @@ impl SyncArguments {
         source: &Source,
         mut plan: Plan,
         written: &mut Revisions,
-    ) -> Result<Plan, Trouble> {
+    ) -> Result<Plan, CommandError> {
         let (read_at, prefix) = (plan.revision, Target::prefix(&source.prefix));
         let has_no_later_write = Check::mod_revision(prefix, Relation::Less, Revision(read_at.0 + 1));
         for guard in [Some(has_no_later_write), None] {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::connection::Options;
 use crate::connection::each::{MemberAnswer, ask_members};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
 
@@ -29,7 +29,7 @@ enum Action {
 }
 
 impl ClusterVersionArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         match self.action {
             None => show(options).await,
             Some(Action::Raise) => raise(options).await,
@@ -37,7 +37,7 @@ impl ClusterVersionArguments {
     }
 }
 
-async fn raise(options: &Options) -> Result<Outcome, Trouble> {
+async fn raise(options: &Options) -> Result<Outcome, CommandError> {
     let version = options.client()?.raise_cluster_version().await?;
     output::write_change(&match options.output {
         Format::Text | Format::Table => format!("cluster version {version}\n").into_bytes(),
@@ -78,7 +78,7 @@ async fn warn_of_older_builds(options: &Options, version: ClusterVersion) {
     );
 }
 
-async fn show(options: &Options) -> Result<Outcome, Trouble> {
+async fn show(options: &Options) -> Result<Outcome, CommandError> {
     let nodes = builds(options).await?;
     let infos: Vec<_> = nodes.iter().map(|node| node.outcome.as_ref().ok()).collect();
     let version = infos
@@ -86,7 +86,7 @@ async fn show(options: &Options) -> Result<Outcome, Trouble> {
         .flatten()
         .filter_map(|info| info.cluster_version)
         .max();
-    let version = version.ok_or(Trouble::NobodyAnswers)?;
+    let version = version.ok_or(CommandError::NobodyAnswers)?;
     let highest = |label: &str, outcome: &Result<NodeInfo, Error>| match outcome {
         Ok(info) => format!("{label}{}", info.highest_cluster_version),
         Err(error) => format!("unreachable: {error}"),

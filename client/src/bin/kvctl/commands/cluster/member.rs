@@ -11,7 +11,7 @@ use serde_json::json;
 
 use self::set::SetMembers;
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
 
@@ -98,14 +98,14 @@ pub(crate) enum Action {
 }
 
 impl MemberArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        self.act(options).await.map_err(|trouble| match trouble {
-            Trouble::Client(Error::OutcomeUnknown { reason }) => Trouble::MembersUnknown(reason),
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
+        self.act(options).await.map_err(|error| match error {
+            CommandError::Client(Error::OutcomeUnknown { reason }) => CommandError::MembersUnknown(reason),
             other => other,
         })
     }
 
-    async fn act(&self, options: &Options) -> Result<Outcome, Trouble> {
+    async fn act(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         let members = match &self.action {
             Action::Set(set) => Some(set.run(&client).await?),
@@ -186,7 +186,7 @@ impl Action {
 }
 
 /// Returns the reservation whose id is `text`.
-async fn reservation_named(client: &Client, text: &str) -> Result<Option<Reservation>, Trouble> {
+async fn reservation_named(client: &Client, text: &str) -> Result<Option<Reservation>, CommandError> {
     let Ok(id) = u64::from_str_radix(text, 16) else {
         return Ok(None);
     };

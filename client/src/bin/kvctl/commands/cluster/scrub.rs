@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::connection::Options;
 use crate::connection::each::{MemberAnswer, ask_members};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
 
@@ -31,7 +31,7 @@ pub(crate) enum Action {
 type Found = MemberAnswer<ScrubState>;
 
 impl ScrubArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         match self.action {
             Action::Start => start(options).await,
             Action::Status => status(options).await,
@@ -39,7 +39,7 @@ impl ScrubArguments {
     }
 }
 
-async fn start(options: &Options) -> Result<Outcome, Trouble> {
+async fn start(options: &Options) -> Result<Outcome, CommandError> {
     let state = options.client()?.start_scrub().await?;
     output::write_change(&match options.output {
         Format::Text | Format::Table => b"a comparison of all keys is running\n".to_vec(),
@@ -48,7 +48,7 @@ async fn start(options: &Options) -> Result<Outcome, Trouble> {
     Ok(Outcome::Done)
 }
 
-async fn status(options: &Options) -> Result<Outcome, Trouble> {
+async fn status(options: &Options) -> Result<Outcome, CommandError> {
     let members = options.client()?.checked_status().await?.members;
     let nodes = ask_members(
         options,
@@ -75,7 +75,7 @@ async fn status(options: &Options) -> Result<Outcome, Trouble> {
     let refusal = nodes
         .into_iter()
         .find_map(|node| node.outcome.err().filter(is_refusal));
-    Err(refusal.map_or(Trouble::NobodyAnswers, Trouble::from))
+    Err(refusal.map_or(CommandError::NobodyAnswers, CommandError::from))
 }
 
 /// Returns whether the member was reached.

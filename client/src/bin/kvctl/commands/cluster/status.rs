@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use crate::commands::cluster::cluster_version;
 use crate::connection::Options;
 use crate::connection::each::{ask_each, ask_each_with};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::limits::InForce;
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
@@ -66,7 +66,7 @@ impl Found {
 }
 
 impl Status {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         if let Some(limit) = self.wait {
             return repeating::wait(options, limit).await;
         }
@@ -89,7 +89,7 @@ impl Status {
         }
         match nodes.iter().any(|node| node.outcome.is_ok()) {
             true => Ok(Outcome::Done),
-            false => Err(Trouble::NobodyAnswers),
+            false => Err(CommandError::NobodyAnswers),
         }
     }
 }

@@ -9,7 +9,7 @@ use raftkv_protocol::{MAX_TOP_DEPTH, MAX_TOP_ROWS};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::limits::InForce;
 use crate::output::table::Table;
@@ -17,7 +17,7 @@ use crate::output::{self, CLEAR_SCREEN, Format};
 use crate::running::signals;
 
 /// Minimum time-out. A node waits 3 s for a member that hangs, and an attempt gets only a part of the time.
-const LEAST_TIMEOUT: Duration = Duration::from_secs(8);
+const MIN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Pause after a sample that has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -59,11 +59,11 @@ enum By {
 }
 
 impl TopArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         if self.depth.is_some() && self.by != By::Prefix {
-            return Err(Trouble::Usage("--depth needs --by prefix"));
+            return Err(CommandError::Usage("--depth needs --by prefix"));
         }
-        let client = options.client_with_time(LEAST_TIMEOUT)?;
+        let client = options.client_with_time(MIN_TIMEOUT)?;
         let top = self.sample(&client).await?;
         let limits = limits_beside(&top, &client).await;
         if options.output == Format::Json {
@@ -75,14 +75,14 @@ impl TopArguments {
         } else {
             tokio::select! {
                 biased;
-                heard = signals::interrupt() => heard.map_err(Trouble::Runtime)?,
+                heard = signals::interrupt() => heard.map_err(CommandError::Runtime)?,
                 ended = self.refresh(top, limits, &client) => ended?,
             }
         }
         Ok(Outcome::Done)
     }
 
-    async fn refresh(&self, mut top: Top, mut limits: InForce, client: &Client) -> Result<(), Trouble> {
+    async fn refresh(&self, mut top: Top, mut limits: InForce, client: &Client) -> Result<(), CommandError> {
         loop {
             let remarks: String = remarks(&top)
                 .chain(limits.remarks())

@@ -3,7 +3,7 @@
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output;
 
 /// Print a completion script for a shell
@@ -16,7 +16,7 @@ pub(crate) struct Completions {
 }
 
 impl Completions {
-    pub(crate) fn run(&self, mut program: Command) -> Result<Outcome, Trouble> {
+    pub(crate) fn run(&self, mut program: Command) -> Result<Outcome, CommandError> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut program, "kvctl", &mut script);
         output::write(&script)?;

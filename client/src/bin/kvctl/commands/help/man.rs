@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Command};
 
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 
 /// Write a manual page for each command
 #[derive(Args, Debug)]
@@ -14,10 +14,10 @@ pub(crate) struct Man {
 }
 
 impl Man {
-    pub(crate) fn run(&self, program: Command) -> Result<Outcome, Trouble> {
+    pub(crate) fn run(&self, program: Command) -> Result<Outcome, CommandError> {
         std::fs::create_dir_all(&self.directory)
             .and_then(|()| clap_mangen::generate_to(program, &self.directory))
-            .map_err(|source| Trouble::WriteFile {
+            .map_err(|source| CommandError::WriteFile {
                 path: self.directory.clone(),
                 source,
             })?;

@@ -12,7 +12,7 @@ use super::format::{self, Report};
 use super::values;
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, Reader};
 
@@ -61,9 +61,9 @@ pub(super) struct Compared {
 }
 
 impl Compared {
-    pub(super) fn span(&self) -> Result<KeySpan, Trouble> {
+    pub(super) fn span(&self) -> Result<KeySpan, CommandError> {
         Ok(match &self.key {
-            Some(key) if key.is_empty() => return Err(Trouble::EmptyKey),
+            Some(key) if key.is_empty() => return Err(CommandError::EmptyKey),
             Some(key) => KeySpan::one(&output::argument_bytes(key)),
             None => KeySpan::prefix(&output::argument_bytes(
                 self.prefix.as_deref().unwrap_or_default(),
@@ -76,7 +76,7 @@ impl Compared {
         &self,
         client: &'a Client,
         (older, newer): (Option<u64>, Option<u64>),
-    ) -> Result<raftkv_client::Diff<'a>, Trouble> {
+    ) -> Result<raftkv_client::Diff<'a>, CommandError> {
         let span = self.span()?;
         let diff = match older {
             Some(older) => client.diff(span, Revision(older)),
@@ -90,7 +90,7 @@ impl Compared {
 }
 
 impl Diff {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         let (mut diff, mut next) = self.start(&client, options).await?;
         let header = ["KEY", "CHANGE", "REVISION", "TIME", "AUTHOR", "LEASE", "VALUE"];
@@ -121,7 +121,7 @@ impl Diff {
         &self,
         client: &'a Client,
         options: &Options,
-    ) -> Result<(raftkv_client::Diff<'a>, Option<DiffPage>), Trouble> {
+    ) -> Result<(raftkv_client::Diff<'a>, Option<DiffPage>), CommandError> {
         let (mut oldest, mut attempts) = (None, 0..OLDEST_ATTEMPTS);
         loop {
             let diff = self.compared.diff(client, (self.from.or(oldest), self.to))?;

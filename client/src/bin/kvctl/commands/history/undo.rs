@@ -19,7 +19,7 @@ use super::format::{self, Report};
 use super::values;
 use crate::connection::Options;
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{Format, advice, progress};
 use crate::running::signals::{Asked, Signals};
@@ -90,7 +90,7 @@ struct Run<'a> {
 }
 
 impl Undo {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         // With a session, the writes survive a change of leader.
         let client = match self.apply {
             true => options.lasting_client()?,
@@ -112,7 +112,7 @@ impl Undo {
     }
 
     /// Returns the changes that the flags name, or else the last change of the key.
-    async fn changes(&self, client: &Client) -> Result<Changes, Trouble> {
+    async fn changes(&self, client: &Client) -> Result<Changes, CommandError> {
         if let Some(revisions) = &self.revision {
             return Ok(Changes::Listed(revisions.clone()));
         }
@@ -156,7 +156,7 @@ impl Undo {
 }
 
 impl<'a> Run<'a> {
-    fn dry_run(&self) -> Result<raftkv_client::Undo<'a>, Trouble> {
+    fn dry_run(&self) -> Result<raftkv_client::Undo<'a>, CommandError> {
         let compared = &self.arguments.compared;
         let undo = match &self.changes {
             Changes::Listed(revisions) => self.client.undo(compared.span()?, revisions.clone()),
@@ -165,7 +165,7 @@ impl<'a> Run<'a> {
         Ok(undo.force(self.arguments.force))
     }
 
-    async fn preview(&mut self) -> Result<(), Trouble> {
+    async fn preview(&mut self) -> Result<(), CommandError> {
         let mut undo = self.dry_run()?;
         let bar = progress::keys(None);
         let shows_values = self.format == Format::Text && !self.arguments.compared.keys_only;
@@ -190,7 +190,7 @@ impl<'a> Run<'a> {
     }
 
     /// Formats the change from the current state of a key to its older one.
-    async fn changed_lines(&self, difference: &Difference, is_forced: bool) -> Result<String, Trouble> {
+    async fn changed_lines(&self, difference: &Difference, is_forced: bool) -> Result<String, CommandError> {
         let (mut current, mut remaining_ms) =
             (difference.change.record.clone(), difference.change.remaining_ms);
         if is_forced {
@@ -208,7 +208,7 @@ impl<'a> Run<'a> {
     }
 
     /// Asks before an undo of all keys. It then keeps to the revisions for which the answer holds.
-    async fn confirm(&mut self) -> Result<(), Trouble> {
+    async fn confirm(&mut self) -> Result<(), CommandError> {
         let Undo {
             compared, all, plan, ..
         } = self.arguments;
@@ -234,10 +234,10 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    async fn apply(&mut self) -> Result<(), Trouble> {
+    async fn apply(&mut self) -> Result<(), CommandError> {
         self.confirm().await?;
         let mut undo = self.dry_run()?.apply(true);
-        let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
+        let mut signals = Signals::listen().map_err(CommandError::Runtime)?;
         let opened = match (&self.arguments.plan, &self.arguments.compared.key) {
             (Some(path), _) => Some(PlanFile::open(path)?),
             (None, None) => PlanFile::temporary(),
@@ -250,7 +250,7 @@ impl<'a> Run<'a> {
         }
         let keys = tokio::select! {
             keys = self.plan(&mut undo) => keys?,
-            () = interruption(&mut signals) => return Err(Trouble::Usage("interrupted; nothing was changed")),
+            () = interruption(&mut signals) => return Err(CommandError::Usage("interrupted; nothing was changed")),
         };
         let outcome = self.write(&mut undo, keys, &mut signals).await;
         self.totals.written = undo.written().clone();
@@ -260,7 +260,7 @@ impl<'a> Run<'a> {
             }
             return Ok(());
         };
-        let is_refused = matches!(&source, Trouble::Client(error) if error.applied() == Applied::No);
+        let is_refused = matches!(&source, CommandError::Client(error) if error.applied() == Applied::No);
         if is_refused && self.totals.written.is_empty() {
             return Err(source);
         }
@@ -270,7 +270,7 @@ impl<'a> Run<'a> {
             plan.is_needed = true;
             flags += &format!(" --plan {}", shell_word(&plan.path));
         }
-        Err(Trouble::UndoStopped {
+        Err(CommandError::UndoStopped {
             keys: self.totals.effect("restoring", "deleting"),
             flags: self.arguments.command(&self.fixed_changes(), &flags),
             source: Box::new(source),
@@ -278,7 +278,7 @@ impl<'a> Run<'a> {
     }
 
     /// Completes the plan, and returns its number of keys.
-    async fn plan(&mut self, undo: &mut raftkv_client::Undo<'_>) -> Result<u64, Trouble> {
+    async fn plan(&mut self, undo: &mut raftkv_client::Undo<'_>) -> Result<u64, CommandError> {
         let bar = progress::keys(None);
         while let Some(page) = undo.plan_page().await? {
             self.totals.interval = (page.from.0, page.to.0);
@@ -292,7 +292,7 @@ impl<'a> Run<'a> {
         undo: &mut raftkv_client::Undo<'_>,
         keys: u64,
         signals: &mut Signals,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         let bar = progress::keys(Some(keys));
         loop {
             // An interrupted page is completed, so that the totals are exact.
@@ -310,7 +310,7 @@ impl<'a> Run<'a> {
             // The undo continues if the reader closes the pipe.
             bar.suspend(|| self.report.write())?;
             if is_interrupted && bar.position() < keys {
-                return Err(Trouble::Usage("interrupted"));
+                return Err(CommandError::Usage("interrupted"));
             }
         }
     }

@@ -12,7 +12,7 @@ use raftkv_client::{
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::input::span::{SpanArguments, keys_up_to};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format, advice, progress};
 
 /// Delete keys, or a range of keys
@@ -52,7 +52,7 @@ pub(crate) struct Delete {
 }
 
 impl Delete {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = || options.client();
         match &self.keys[..] {
             [key] => self.delete_key(key, &client()?, options.output).await,
@@ -61,7 +61,7 @@ impl Delete {
                 self.check_prefix()?;
                 let span = self.span.span()?;
                 if span.from.is_empty() && span.to.is_none() && !self.all {
-                    return Err(Trouble::DeletesAll);
+                    return Err(CommandError::DeletesAll);
                 }
                 if span.from.is_empty() && self.span.from.is_some() && !self.all {
                     confirm::wide_write(&format!("--from is empty, so this deletes {}", keys_up_to(&span)))?;
@@ -79,20 +79,20 @@ impl Delete {
     }
 
     /// Rejects `-pod`, which the parser reads as `-p od`: it may be a key or a misspelt flag.
-    fn check_prefix(&self) -> Result<(), Trouble> {
+    fn check_prefix(&self) -> Result<(), CommandError> {
         let mut joined = OsString::from("-p");
         joined.extend(self.span.prefix.as_deref());
         match joined != "-p" && std::env::args_os().any(|typed| typed == joined) {
-            true => Err(Trouble::Usage(
+            true => Err(CommandError::Usage(
                 "put a space between -p and the prefix, or -- before a key that begins with a dash",
             )),
             false => Ok(()),
         }
     }
 
-    async fn delete_keys(&self, client: &Client, format: Format) -> Result<Outcome, Trouble> {
+    async fn delete_keys(&self, client: &Client, format: Format) -> Result<Outcome, CommandError> {
         if self.if_revision.is_some() {
-            return Err(Trouble::Usage(
+            return Err(CommandError::Usage(
                 "--if-revision applies to one key: give one, or use kvctl txn",
             ));
         }
@@ -126,7 +126,7 @@ impl Delete {
         typed: &OsString,
         client: &Client,
         format: Format,
-    ) -> Result<Outcome, Trouble> {
+    ) -> Result<Outcome, CommandError> {
         let key = output::argument_bytes(typed);
         let mut delete = client.delete(key.clone());
         if let Some(revision) = self.if_revision {
@@ -148,7 +148,7 @@ async fn delete_at_once(
     span: KeySpan,
     client: &Client,
     written: &mut Revisions,
-) -> Result<DeletedRange, Trouble> {
+) -> Result<DeletedRange, CommandError> {
     client
         .delete_range(span)
         .all()
@@ -156,7 +156,7 @@ async fn delete_at_once(
         .inspect(|deleted| written.extend((deleted.count > 0).then_some(deleted.revision)))
         .map_err(|source| match source {
             Error::Rejected(ref failure) if failure.code == ErrorCode::TooLarge => {
-                Trouble::TooManyKeys { source }
+                CommandError::TooManyKeys { source }
             }
             source => source.into(),
         })
@@ -166,7 +166,7 @@ async fn delete_steps(
     span: KeySpan,
     client: &Client,
     written: &mut Revisions,
-) -> Result<DeletedRange, Trouble> {
+) -> Result<DeletedRange, CommandError> {
     let bar = progress::keys(None);
     let report = |count, revision: Revision| {
         bar.set_position(count);
@@ -177,7 +177,7 @@ async fn delete_steps(
     bar.finish_and_clear();
     let (count, revision) = done.map_err(|source| match deleted {
         0 => source.into(),
-        _ => Trouble::DeletedPart { deleted, source },
+        _ => CommandError::DeletedPart { deleted, source },
     })?;
     match revision {
         Some(revision) => Ok(DeletedRange {
@@ -190,7 +190,7 @@ async fn delete_steps(
     }
 }
 
-fn print_range(deleted: &DeletedRange, format: Format) -> Result<Outcome, Trouble> {
+fn print_range(deleted: &DeletedRange, format: Format) -> Result<Outcome, CommandError> {
     output::write_change(&output::deleted_range(format, deleted))?;
     if deleted.count > 0 {
         return Ok(Outcome::Done);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
 use crate::connection::rights::readable_parts;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, progress, spans};
 
@@ -39,7 +39,7 @@ pub(crate) struct Du {
 }
 
 impl Du {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         let at = self.at_revision.map(Revision).map_or(At::Latest, At::Revision);
         let prefix = self.prefix.as_deref().unwrap_or_default().as_encoded_bytes();

@@ -11,7 +11,7 @@ use tempfile::TempPath;
 use tokio::process::Command;
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 use crate::running::signals;
 
@@ -32,18 +32,20 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let (editor, key) = (editor()?, output::argument_bytes(&self.key));
         let record = options.client()?.get(key.clone()).await?;
         let (before, read) = record.map_or((Bytes::new(), Revision(0)), |record| {
             (record.value, record.mod_revision)
         });
-        let mut file = self.file_with(&before).map_err(|source| Trouble::WriteFile {
-            path: std::env::temp_dir(),
-            source,
-        })?;
+        let mut file = self
+            .file_with(&before)
+            .map_err(|source| CommandError::WriteFile {
+                path: std::env::temp_dir(),
+                source,
+            })?;
         let ended = run_editor(editor, &file).await;
-        let mut after = std::fs::read(&file).map_err(|source| Trouble::ReadFile {
+        let mut after = std::fs::read(&file).map_err(|source| CommandError::ReadFile {
             path: file.to_path_buf(),
             source,
         })?;
@@ -68,9 +70,9 @@ impl Edit {
                 .keep_lifetime()
                 .await?)
         };
-        let revision = write.await.map_err(|source: Trouble| {
+        let revision = write.await.map_err(|source: CommandError| {
             file.disable_cleanup(true);
-            Trouble::NotSaved {
+            CommandError::NotSaved {
                 path: file.to_path_buf(),
                 source: Box::new(source),
             }
@@ -108,19 +110,19 @@ fn remove_added_line_end(before: &[u8], after: &mut Vec<u8>) {
     }
 }
 
-fn editor() -> Result<OsString, Trouble> {
+fn editor() -> Result<OsString, CommandError> {
     let mut named = ["VISUAL", "EDITOR"].into_iter().filter_map(std::env::var_os);
     match named.find(|editor| !editor.is_empty()) {
         Some(editor) => Ok(editor),
         None if io::stdin().is_terminal() => Ok("vi".into()),
-        None => Err(Trouble::Usage(
+        None => Err(CommandError::Usage(
             "no editor: standard input is not a terminal; set EDITOR, or use kvctl set",
         )),
     }
 }
 
 /// Runs the editor by a shell, because its name may be followed by arguments, as in `code --wait`.
-async fn run_editor(editor: OsString, file: &Path) -> Result<(), Trouble> {
+async fn run_editor(editor: OsString, file: &Path) -> Result<(), CommandError> {
     let mut script = OsString::from("exec ");
     script.push(&editor);
     script.push(" \"$1\"");
@@ -140,8 +142,8 @@ async fn run_editor(editor: OsString, file: &Path) -> Result<(), Trouble> {
     };
     match ended {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(Trouble::Editor { editor, status }),
-        Err(source) => Err(Trouble::Command {
+        Ok(status) => Err(CommandError::Editor { editor, status }),
+        Err(source) => Err(CommandError::Command {
             command: editor,
             source,
         }),

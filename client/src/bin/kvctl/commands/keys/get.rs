@@ -11,7 +11,7 @@ use raftkv_client::{At, KeySpan, Order, Range, Revision, Shape};
 use crate::commands::keys::records::Records;
 use crate::connection::Options;
 use crate::input::span::SpanArguments;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::for_terminal;
 use crate::output::{self, Format, Reader, progress};
 
@@ -64,16 +64,16 @@ pub(crate) struct Get {
 }
 
 impl Get {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         match &self.keys[..] {
             [] => self.list(options).await,
             [key] if !self.with_ttl => self.read(key, options).await,
-            _ if self.raw => Err(Trouble::Usage("--raw prints one value: give one key")),
+            _ if self.raw => Err(CommandError::Usage("--raw prints one value: give one key")),
             _ => self.read_each(options).await,
         }
     }
 
-    async fn read(&self, typed: &OsString, options: &Options) -> Result<Outcome, Trouble> {
+    async fn read(&self, typed: &OsString, options: &Options) -> Result<Outcome, CommandError> {
         let key = output::argument_bytes(typed);
         let client = options.client()?;
         let mut get = client.get(key.clone()).consistency(options.consistency.into());
@@ -99,9 +99,9 @@ impl Get {
     }
 
     /// Reads the first key, and the others at the same revision.
-    async fn read_each(&self, options: &Options) -> Result<Outcome, Trouble> {
+    async fn read_each(&self, options: &Options) -> Result<Outcome, CommandError> {
         if self.keys.iter().any(|key| key.is_empty()) {
-            return Err(Trouble::EmptyKey);
+            return Err(CommandError::EmptyKey);
         }
         let client = options.client()?;
         let mut records = Records::new(&client, options.output, self.shape(), self.with_ttl);
@@ -139,7 +139,7 @@ impl Get {
         }
     }
 
-    async fn list(&self, options: &Options) -> Result<Outcome, Trouble> {
+    async fn list(&self, options: &Options) -> Result<Outcome, CommandError> {
         let span = self.span.span()?;
         let client = options.client()?;
         let range = client.range(span).consistency(options.consistency.into());

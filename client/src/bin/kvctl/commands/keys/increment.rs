@@ -8,7 +8,7 @@ use serde_json::Map;
 
 use crate::connection::Options;
 use crate::input::guard::Guard;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 
 /// Add to the number stored in a key, and print the sum
@@ -29,7 +29,7 @@ pub(crate) struct Increment {
 }
 
 impl Increment {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let key = output::argument_bytes(&self.key);
         let increment = Transaction::new().then([Operation::increment(key.clone(), self.by)]);
         let done = options.client()?.transact(self.guard.put_on(increment)?).await?;

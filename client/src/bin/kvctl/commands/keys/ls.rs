@@ -10,13 +10,13 @@ use serde_json::Map;
 
 use crate::connection::Options;
 use crate::connection::rights::readable_parts;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, Printed, Reader, spans};
 
 /// Number of keys of a folder that are read before a new request skips the rest. Small folders then share a
 /// request, and a large folder costs no more than a few pages.
-const MOST_PASSED: usize = 256;
+const MAX_PASSED: usize = 256;
 
 /// Size of a page in bytes. It is small, because the rest of a page is dropped when a folder is skipped.
 const PAGE_BYTES: u32 = 64 << 10;
@@ -37,7 +37,7 @@ pub(crate) struct Ls {
 }
 
 impl Ls {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         let whole = KeySpan::prefix(self.prefix().as_encoded_bytes());
         let mut last = Bytes::new();
@@ -45,7 +45,7 @@ impl Ls {
             .list(&client, options, [whole.clone()].into(), &mut last)
             .await
         {
-            Err(Trouble::Client(error)) if last.is_empty() => {
+            Err(CommandError::Client(error)) if last.is_empty() => {
                 let parts = readable_parts(&client, whole, &error).await;
                 if parts.is_empty() {
                     return Err(error.into());
@@ -69,7 +69,7 @@ impl Ls {
         options: &Options,
         mut spans: VecDeque<KeySpan>,
         last: &mut Bytes,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         let mut printed = Printed::default();
         if options.output == Format::Table {
             printed.push(b"TYPE    KEY\n");
@@ -95,7 +95,7 @@ impl Ls {
                     }
                 }
                 passed += 1;
-                if passed >= MOST_PASSED {
+                if passed >= MAX_PASSED {
                     let from = KeySpan::prefix(last).to.expect("a folder ends with a slash");
                     let rest = KeySpan { from, to: span.to };
                     if !rest.is_empty() {

@@ -3,7 +3,7 @@
 use raftkv_client::{Client, KeyValue, Lifetime, Revision, Shape};
 
 use crate::connection::lease_times::LeaseTimes;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::escaped;
 use crate::output::table::Table;
 use crate::output::{self, Format, Printed, Reader};
@@ -40,7 +40,7 @@ impl Records {
         }
     }
 
-    pub(crate) async fn push(&mut self, kv: &KeyValue, lifetime: Lifetime) -> Result<Reader, Trouble> {
+    pub(crate) async fn push(&mut self, kv: &KeyValue, lifetime: Lifetime) -> Result<Reader, CommandError> {
         let lifetime = self.lease_time(kv).await.unwrap_or(lifetime);
         let ttl = self.with_ttl.then(|| ttl_text(kv, lifetime));
         let part = match (self.format, ttl) {
@@ -83,7 +83,7 @@ impl Records {
     }
 
     /// Ends a complete list; `at` is the revision that was read.
-    pub(crate) fn finish(mut self, at: Option<Revision>) -> Result<(), Trouble> {
+    pub(crate) fn finish(mut self, at: Option<Revision>) -> Result<(), CommandError> {
         match self.format {
             Format::Text => {}
             Format::Table => self.printed.push(&self.table.take()),
@@ -93,7 +93,7 @@ impl Records {
     }
 
     /// Ends an incomplete list. A JSON document stays open, so that no program accepts it as complete.
-    pub(crate) fn abort(mut self) -> Result<(), Trouble> {
+    pub(crate) fn abort(mut self) -> Result<(), CommandError> {
         self.printed.push(&self.table.take_rows());
         self.printed.write().map(drop)
     }

@@ -12,7 +12,7 @@ use raftkv_client::{LeaseId, Revision};
 
 use crate::connection::Options;
 use crate::input::guard::Guard;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output;
 
 /// Set a key and print its new revision
@@ -51,7 +51,7 @@ pub(crate) struct Set {
 }
 
 impl Set {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let (key, value) = (output::argument_bytes(&self.key), self.read_value()?);
         let client = options.client()?;
         let revision = self.described(client.set(key.clone(), value))?.await?;
@@ -60,7 +60,7 @@ impl Set {
     }
 
     /// The write with the options that were given.
-    fn described<'a>(&self, mut set: raftkv_client::Set<'a>) -> Result<raftkv_client::Set<'a>, Trouble> {
+    fn described<'a>(&self, mut set: raftkv_client::Set<'a>) -> Result<raftkv_client::Set<'a>, CommandError> {
         if self.if_absent {
             set = set.if_absent();
         }
@@ -82,10 +82,10 @@ impl Set {
         }
     }
 
-    fn read_value(&self) -> Result<Bytes, Trouble> {
+    fn read_value(&self) -> Result<Bytes, CommandError> {
         if let Some(path) = &self.file {
             let read = std::fs::read(path);
-            return read.map(Bytes::from).map_err(|source| Trouble::ReadFile {
+            return read.map(Bytes::from).map_err(|source| CommandError::ReadFile {
                 path: path.clone(),
                 source,
             });
@@ -95,13 +95,13 @@ impl Set {
             Some(value) if value != OsStr::new("-") => Ok(output::argument_bytes(value)),
             // Without this error a forgotten value would leave the user with a program
             // that silently waits for input.
-            None if input.is_terminal() => Err(Trouble::NoValue),
+            None if input.is_terminal() => Err(CommandError::NoValue),
             typed => {
                 let mut value = Vec::new();
-                input.read_to_end(&mut value).map_err(Trouble::ReadInput)?;
+                input.read_to_end(&mut value).map_err(CommandError::ReadInput)?;
                 // An unset variable in a script (`set key $UNSET`) is a missing value, not an empty one.
                 match typed.is_none() && value.is_empty() {
-                    true => Err(Trouble::EmptyInput),
+                    true => Err(CommandError::EmptyInput),
                     false => Ok(value.into()),
                 }
             }

@@ -19,7 +19,7 @@ use crate::connection::Options;
 use crate::input::confirm;
 use crate::input::guard::Guard;
 use crate::input::span::keys_up_to;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format, advice};
 
@@ -79,9 +79,9 @@ pub(crate) struct Txn {
 }
 
 impl Txn {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let text = self.read_text()?;
-        let text = without_mark(&text).map_err(Trouble::Encoding)?;
+        let text = without_mark(&text).map_err(CommandError::Encoding)?;
         etcdctl::refuse(text)?;
         let parsed = grammar::parse(text)?;
         let transaction = self.guard.put_on(parsed.transaction)?;
@@ -101,9 +101,9 @@ impl Txn {
         }
     }
 
-    fn refuse(&self, doubt: &Doubt) -> Result<(), Trouble> {
+    fn refuse(&self, doubt: &Doubt) -> Result<(), CommandError> {
         match doubt {
-            Doubt::SingleQuotes { line } => Err(Trouble::from(SyntaxError {
+            Doubt::SingleQuotes { line } => Err(CommandError::from(SyntaxError {
                 line: *line,
                 column: 1,
                 message: "single quotes would be part of the word; use double quotes".to_owned(),
@@ -115,19 +115,21 @@ impl Txn {
         }
     }
 
-    fn read_text(&self) -> Result<Vec<u8>, Trouble> {
+    fn read_text(&self) -> Result<Vec<u8>, CommandError> {
         match &self.file {
             Some(path) if path.as_os_str() != "-" => {
                 let read = std::fs::read(path);
-                read.map_err(|source| Trouble::ReadLines {
+                read.map_err(|source| CommandError::ReadLines {
                     path: path.clone(),
                     source,
                 })
             }
-            None if io::stdin().is_terminal() => Err(Trouble::NoTransaction),
+            None if io::stdin().is_terminal() => Err(CommandError::NoTransaction),
             Some(_) | None => {
                 let mut text = Vec::new();
-                io::stdin().read_to_end(&mut text).map_err(Trouble::ReadInput)?;
+                io::stdin()
+                    .read_to_end(&mut text)
+                    .map_err(CommandError::ReadInput)?;
                 Ok(text)
             }
         }

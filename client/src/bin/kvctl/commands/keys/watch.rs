@@ -18,7 +18,7 @@ use raftkv_client::{KeySpan, Revision, WatchItem};
 
 use self::items::Items;
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Printed, Reader};
 use crate::running::signals;
 
@@ -73,12 +73,12 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         if let (Some(prefix), Some(directory)) = (&self.prefix, &self.into) {
             #[cfg(unix)]
             return into::run(self, prefix.as_encoded_bytes(), directory, options).await;
             #[cfg(not(unix))]
-            return Err(Trouble::Usage("--into needs the symbolic links of Unix"));
+            return Err(CommandError::Usage("--into needs the symbolic links of Unix"));
         }
         let (span, command) = self.span_and_command()?;
         let mut watch = options.client()?.watch(span);
@@ -100,7 +100,7 @@ impl Watch {
                 biased;
                 heard = &mut interrupted => {
                     printed.write()?;
-                    return heard.map(|()| Outcome::Done).map_err(Trouble::Runtime);
+                    return heard.map(|()| Outcome::Done).map_err(CommandError::Runtime);
                 }
                 item = watch.next() => match item {
                     Some(Ok(item)) => {
@@ -122,17 +122,17 @@ impl Watch {
         }
     }
 
-    fn span_and_command(&self) -> Result<(KeySpan, &[OsString]), Trouble> {
+    fn span_and_command(&self) -> Result<(KeySpan, &[OsString]), CommandError> {
         let (key, command) = match (&self.prefix, &self.key, &self.command[..]) {
             (Some(prefix), _, command) => return Ok((KeySpan::prefix(prefix.as_encoded_bytes()), command)),
             (None, Some(key), command) => (key, command),
             // A key that begins with a dash follows the first `--`, and its command a second one.
             (None, None, [key]) => (key, &[][..]),
             (None, None, [key, dashes, command @ ..]) if dashes == "--" => (key, command),
-            (None, None, _) => return Err(Trouble::Usage("no key: use kvctl watch KEY -- COMMAND")),
+            (None, None, _) => return Err(CommandError::Usage("no key: use kvctl watch KEY -- COMMAND")),
         };
         match key.is_empty() {
-            true => Err(Trouble::EmptyKey),
+            true => Err(CommandError::EmptyKey),
             false => Ok((KeySpan::one(key.as_encoded_bytes()), command)),
         }
     }

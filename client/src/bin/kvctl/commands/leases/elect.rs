@@ -9,7 +9,7 @@ use raftkv_client::{Election, Leader};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::{self, Format};
 use crate::running::signals::Signals;
@@ -35,8 +35,8 @@ pub(crate) struct Elect {
 }
 
 impl Elect {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let signals = Signals::listen().map_err(Trouble::Runtime)?;
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
+        let signals = Signals::listen().map_err(CommandError::Runtime)?;
         let client = options.lasting_client()?;
         let election = client.election(output::argument_bytes(&self.name)).ttl(self.ttl);
         match &self.value {
@@ -51,7 +51,7 @@ async fn lead(
     value: &OsString,
     format: Format,
     mut signals: Signals,
-) -> Result<Outcome, Trouble> {
+) -> Result<Outcome, CommandError> {
     let value = output::argument_bytes(value);
     let asked = async {
         signals.next().await;
@@ -63,20 +63,20 @@ async fn lead(
         token: leadership.token().clone(),
         value,
     };
-    if let Err(trouble) = output::write_change(&printed(format, Some(&leader))) {
+    if let Err(error) = output::write_change(&printed(format, Some(&leader))) {
         // The first error is the one to report.
         let _ = leadership.resign().await;
-        return Err(trouble);
+        return Err(error);
     }
     tokio::select! {
         _asked = signals.next() => {}
-        () = leadership.lost() => return Err(Trouble::LeadershipLost),
+        () = leadership.lost() => return Err(CommandError::LeadershipLost),
     }
     leadership.resign().await?;
     Ok(Outcome::Done)
 }
 
-async fn observe(election: &Election, format: Format, mut signals: Signals) -> Result<Outcome, Trouble> {
+async fn observe(election: &Election, format: Format, mut signals: Signals) -> Result<Outcome, CommandError> {
     let mut leaders = election.observe();
     loop {
         let leader = tokio::select! {

@@ -8,7 +8,7 @@ use raftkv_client::{Client, Lease, LeaseId, LeaseState};
 use serde_json::{Map, Value, json};
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble, counted};
+use crate::outcome::{CommandError, Outcome, counted};
 use crate::output::escape::escaped;
 use crate::output::table::Table;
 use crate::output::{self, Format, Printed};
@@ -60,7 +60,7 @@ pub(crate) enum Action {
 }
 
 impl LeaseArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let client = options.client()?;
         match self.action {
             Action::Grant { ttl } => {
@@ -106,7 +106,7 @@ fn unknown(id: LeaseId) -> Outcome {
     Outcome::NotFound
 }
 
-async fn list(client: &Client, format: Format) -> Result<Outcome, Trouble> {
+async fn list(client: &Client, format: Format) -> Result<Outcome, CommandError> {
     let mut printed = Printed::default();
     let mut table = header();
     let mut documents = Vec::new();
@@ -133,10 +133,10 @@ async fn list(client: &Client, format: Format) -> Result<Outcome, Trouble> {
     Ok(Outcome::Done)
 }
 
-async fn keep_alive(client: &Client, id: LeaseId, format: Format) -> Result<Outcome, Trouble> {
+async fn keep_alive(client: &Client, id: LeaseId, format: Format) -> Result<Outcome, CommandError> {
     // The handlers are installed before the first line is printed, so a script can
     // interrupt as soon as it sees that line.
-    let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
+    let mut signals = Signals::listen().map_err(CommandError::Runtime)?;
     let begun = Instant::now();
     let Some(ttl) = client.renew_lease(id).await? else {
         return Ok(unknown(id));
@@ -150,7 +150,7 @@ async fn keep_alive(client: &Client, id: LeaseId, format: Format) -> Result<Outc
     }
     match client.lease(id).await {
         Ok(None) => Ok(unknown(id)),
-        Ok(Some(_)) | Err(_) => Err(Trouble::LeaseLost { lease: id }),
+        Ok(Some(_)) | Err(_) => Err(CommandError::LeaseLost { lease: id }),
     }
 }
 

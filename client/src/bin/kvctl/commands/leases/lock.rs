@@ -9,7 +9,7 @@ use raftkv_client::command_line::parse_duration;
 use raftkv_client::{Error, LockGuard};
 
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output;
 use crate::running::signals::{Asked, Signals};
 use crate::running::{self, End, run_while_held};
@@ -53,8 +53,8 @@ pub(crate) struct Lock {
 }
 
 impl Lock {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
-        let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
+        let mut signals = Signals::listen().map_err(CommandError::Runtime)?;
         let guard = match self.acquire(options, &mut signals).await? {
             Ok(guard) => guard,
             Err(asked) => return Ok(Outcome::CommandEnded(asked.exit_code())),
@@ -76,11 +76,11 @@ impl Lock {
                 }
                 Ok(Outcome::CommandEnded(code(status)))
             }
-            Ok(End::LockLost) => Err(Trouble::LockLost),
-            Err(trouble) => {
+            Ok(End::LockLost) => Err(CommandError::LockLost),
+            Err(error) => {
                 // The first error is the one to report.
                 let _ = guard.release().await;
-                Err(trouble)
+                Err(error)
             }
         }
     }
@@ -90,7 +90,7 @@ impl Lock {
         &self,
         options: &Options,
         signals: &mut Signals,
-    ) -> Result<Result<LockGuard, Asked>, Trouble> {
+    ) -> Result<Result<LockGuard, Asked>, CommandError> {
         let client = match self.no_wait {
             true => options.client()?,
             false => options.lasting_client()?,

@@ -9,7 +9,7 @@ use raftkv_etcd::messages as etcd;
 
 use super::destination::is_checkpoint;
 use super::source::Source;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::progress;
 
 /// A key that at least one of the stores has.
@@ -71,7 +71,7 @@ impl<'s> Comparison<'s> {
         source: &'s mut Source,
         (client, span): (&Client, &KeySpan),
         revision: i64,
-    ) -> Result<Comparison<'s>, Trouble> {
+    ) -> Result<Comparison<'s>, CommandError> {
         let mut copies = client.range(span.clone()).stream();
         let (page, unread) = source.page(span.clone(), revision).await?;
         let keys = page.count.cast_unsigned();
@@ -87,7 +87,7 @@ impl<'s> Comparison<'s> {
         })
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<Pair>, Trouble> {
+    pub(super) async fn next(&mut self) -> Result<Option<Pair>, CommandError> {
         loop {
             if let Some(span) = self.unread.take_if(|_| self.originals.is_empty()) {
                 let (page, unread) = self.source.page(span, self.revision).await?;

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MigrationError;
 use crate::input::confirm;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The key of the checkpoint is this, followed by the prefix that is copied.
 const CHECKPOINT_PREFIX: &[u8] = b"kvctl-migrate:";
@@ -68,7 +68,7 @@ impl Destination {
         client: Client,
         span: KeySpan,
         etcd_cluster: u64,
-    ) -> Result<Destination, Trouble> {
+    ) -> Result<Destination, CommandError> {
         let checkpoint_key = Bytes::from([CHECKPOINT_PREFIX, &span.from].concat());
         let found = client.get(checkpoint_key.clone()).await?;
         Ok(Destination {
@@ -91,7 +91,7 @@ impl Destination {
     }
 
     /// Returns the revision that an earlier run has reached. Refuses a range with keys of another origin.
-    pub(super) async fn resume(&mut self) -> Result<Option<i64>, Trouble> {
+    pub(super) async fn resume(&mut self) -> Result<Option<i64>, CommandError> {
         if let Some(found) = &self.found {
             let found = serde_json::from_slice::<Checkpoint>(found).ok();
             let own = found.filter(|found| found.etcd_cluster == self.checkpoint.etcd_cluster);
@@ -130,7 +130,7 @@ impl Destination {
     }
 
     /// Guards the history before the floor, which the next write ends for all keys.
-    async fn confirm_floor(&mut self) -> Result<(), Trouble> {
+    async fn confirm_floor(&mut self) -> Result<(), CommandError> {
         if self.floor <= self.may_end_before {
             return Ok(());
         }
@@ -172,7 +172,7 @@ impl Destination {
     }
 
     /// Queues a put, or without a value a delete.
-    pub(super) async fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), Trouble> {
+    pub(super) async fn add(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), CommandError> {
         match value {
             Some(value) => {
                 self.queue(key.clone(), value.len(), Operation::put(key, value))
@@ -183,30 +183,35 @@ impl Destination {
     }
 
     /// Writes the queued changes, which complete a revision of etcd.
-    pub(super) async fn commit(&mut self, revision: i64) -> Result<(), Trouble> {
+    pub(super) async fn commit(&mut self, revision: i64) -> Result<(), CommandError> {
         self.checkpoint.etcd_revision = self.is_resumable.then_some(revision);
         self.flush().await
     }
 
     /// Queues a put with a lease.
-    pub(super) async fn add_leased(&mut self, kv: &KeyValue, lease: LeaseId) -> Result<(), Trouble> {
+    pub(super) async fn add_leased(&mut self, kv: &KeyValue, lease: LeaseId) -> Result<(), CommandError> {
         let put = Operation::put(kv.key.clone(), kv.value.clone()).lease(lease);
         self.queue(kv.key.clone(), kv.value.len(), put).await
     }
 
     /// Makes a later run compare all keys.
-    pub(super) async fn require_new_copy(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn require_new_copy(&mut self) -> Result<(), CommandError> {
         (self.is_resumable, self.checkpoint.etcd_revision) = (false, None);
         self.flush().await
     }
 
     /// Removes the checkpoint. Returns the revision of the cluster.
-    pub(super) async fn close(&mut self) -> Result<Revision, Trouble> {
+    pub(super) async fn close(&mut self) -> Result<Revision, CommandError> {
         self.write(Operation::delete(self.checkpoint_key.clone())).await?;
         Ok(self.stored_at)
     }
 
-    async fn queue(&mut self, key: Bytes, value_bytes: usize, operation: Operation) -> Result<(), Trouble> {
+    async fn queue(
+        &mut self,
+        key: Bytes,
+        value_bytes: usize,
+        operation: Operation,
+    ) -> Result<(), CommandError> {
         self.batch_bytes += key.len() + value_bytes;
         let place = *self.places.entry(key).or_insert(self.batch.len());
         match self.batch.get_mut(place) {
@@ -220,13 +225,13 @@ impl Destination {
     }
 
     /// Writes the queued changes. Their revisions follow the order of the queue.
-    pub(super) async fn flush(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn flush(&mut self) -> Result<(), CommandError> {
         let checkpoint = serde_json::to_vec(&self.checkpoint).expect("plain data always encodes");
         self.write(Operation::put(self.checkpoint_key.clone(), checkpoint))
             .await
     }
 
-    async fn write(&mut self, checkpoint: Operation) -> Result<(), Trouble> {
+    async fn write(&mut self, checkpoint: Operation) -> Result<(), CommandError> {
         self.confirm_floor().await?;
         self.batch_bytes = 0;
         self.places.clear();
@@ -251,7 +256,7 @@ impl Destination {
 }
 
 /// Adds the remedy to the refusal of a write.
-fn explained(error: Error) -> Trouble {
+fn explained(error: Error) -> CommandError {
     match error.code() {
         Some(ErrorCode::LeaseNotFound) => MigrationError::LeaseEnded.into(),
         _ => error.into(),

@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep_until};
 use super::comparison::Comparison;
 use super::leases::Leases;
 use super::{Migration, MigrationError};
-use crate::outcome::{Trouble, counted};
+use crate::outcome::{CommandError, counted};
 use crate::output::progress;
 
 /// The records of etcd that have a lease, by key.
 type Leased = BTreeMap<Bytes, KeyValue>;
 
 impl Migration {
-    pub(super) async fn finish(&mut self, copied: i64, quiet_for: Duration) -> Result<(), Trouble> {
+    pub(super) async fn finish(&mut self, copied: i64, quiet_for: Duration) -> Result<(), CommandError> {
         let latest = self.source.header().await?.revision;
         let verified = self.follow(copied, latest, |_, _| {}).await?;
         let quiet_until = Instant::now() + quiet_for;
@@ -55,7 +55,7 @@ impl Migration {
     }
 
     /// Compares all keys. Returns their number, and the records with a lease.
-    async fn verify(&mut self, revision: i64) -> Result<(u64, Leased), Trouble> {
+    async fn verify(&mut self, revision: i64) -> Result<(u64, Leased), CommandError> {
         let copies = (&self.destination.client, &self.destination.span);
         let mut comparison = Comparison::begin(&mut self.source, copies, revision).await?;
         let (mut leased, mut count, mut first) = (Leased::new(), 0, None);
@@ -76,7 +76,7 @@ impl Migration {
     }
 
     /// Returns the ids of the leases to create, ascending.
-    async fn lease_ids(&mut self, leased: &Leased) -> Result<Vec<i64>, Trouble> {
+    async fn lease_ids(&mut self, leased: &Leased) -> Result<Vec<i64>, CommandError> {
         let mut ids = Vec::from_iter(leased.values().map(|kv| kv.lease));
         if self.destination.span == KeySpan::all() {
             ids.extend(self.source.leases().await?.iter().map(|lease| lease.id));
@@ -88,7 +88,7 @@ impl Migration {
 
     /// Copies the changes after `revision`, and fails if there are any. Only deletes of leased keys are
     /// expected, because the leases of the stopped clients expire. Returns the revision that was reached.
-    async fn check_quiet(&mut self, revision: i64, leased: &mut Leased) -> Result<i64, Trouble> {
+    async fn check_quiet(&mut self, revision: i64, leased: &mut Leased) -> Result<i64, CommandError> {
         let latest = self.source.header().await?.revision;
         let mut written = None;
         let note = |key: &Bytes, is_put| {
@@ -102,7 +102,7 @@ impl Migration {
 
     /// Creates the leased keys again, in the order in which etcd has created them. That order decides who
     /// holds a lock or leads an election.
-    async fn attach(&mut self, leased: &Leased) -> Result<(), Trouble> {
+    async fn attach(&mut self, leased: &Leased) -> Result<(), CommandError> {
         // From now on keys can vanish here without a change in etcd.
         self.destination.require_new_copy().await?;
         for key in leased.keys() {

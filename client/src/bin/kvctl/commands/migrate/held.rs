@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::MigrationError;
 use super::login::Login;
 use super::users::EtcdUsers;
-use crate::outcome::{Trouble, counted};
+use crate::outcome::{CommandError, counted};
 
 /// Size of the changes in one command. The cluster applies them without a pause.
 const STEP_BYTES: usize = 1 << 20;
@@ -59,7 +59,7 @@ pub(super) struct Held {
 }
 
 impl Held {
-    pub(super) async fn find(login: &Login) -> Result<Found, Trouble> {
+    pub(super) async fn find(login: &Login) -> Result<Found, CommandError> {
         let client = login.patient_client().await?;
         let state = match client.replay(Replay::ReadNote).await {
             Ok(state) => state,
@@ -89,7 +89,7 @@ impl Held {
     }
 
     /// Puts an empty cluster on hold.
-    pub(super) async fn begin(client: Client, progress: Progress) -> Result<Held, Trouble> {
+    pub(super) async fn begin(client: Client, progress: Progress) -> Result<Held, CommandError> {
         let revision = match client.replay(Replay::Hold(Hold::Replay)).await {
             Ok(TxnResult { revision, .. }) => revision.0.cast_signed(),
             Err(Error::Rejected(failure)) => return Err(MigrationError::NewRevisions(failure.message).into()),
@@ -107,7 +107,7 @@ impl Held {
         Ok(held)
     }
 
-    async fn step(&self, step: Replay<'_>) -> Result<TxnResult, Trouble> {
+    async fn step(&self, step: Replay<'_>) -> Result<TxnResult, CommandError> {
         match self.client.replay(step).await {
             Err(Error::ConditionFailed { .. }) => Err(MigrationError::OtherRun.into()),
             Err(error) if error.code() == Some(ErrorCode::BadRequest) => {
@@ -119,7 +119,7 @@ impl Held {
     }
 
     /// Fails if another run has continued or ended the replay.
-    pub(super) async fn check_unchanged(&self) -> Result<(), Trouble> {
+    pub(super) async fn check_unchanged(&self) -> Result<(), CommandError> {
         let state = self.client.replay(Replay::ReadNote).await?;
         match state.revision.0.cast_signed() == self.revision && !state.read(0).is_empty() {
             true => Ok(()),
@@ -127,7 +127,7 @@ impl Held {
         }
     }
 
-    pub(super) async fn save(&self) -> Result<(), Trouble> {
+    pub(super) async fn save(&self) -> Result<(), CommandError> {
         let note = serde_json::to_vec(&self.progress).expect("plain data always encodes");
         self.step(Replay::Note(&note)).await.map(drop)
     }
@@ -137,7 +137,7 @@ impl Held {
         &mut self,
         changes: &[ReplayedChange<'_>],
         through: Revision,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         let after = Revision(self.revision.cast_unsigned());
         let changes = &changes[changes.partition_point(|change| change.revision <= after)..];
         for step in Replay::steps((after, through), changes, STEP_BYTES) {
@@ -147,7 +147,7 @@ impl Held {
     }
 
     /// Discards the history that the last snapshot had only in part.
-    pub(super) async fn compact(&self) -> Result<(), Trouble> {
+    pub(super) async fn compact(&self) -> Result<(), CommandError> {
         if self.progress.compacted == Revision(0) {
             return Ok(());
         }
@@ -158,7 +158,7 @@ impl Held {
     }
 
     /// All leases, including those that only a change has named.
-    pub(super) async fn leases(&self) -> Result<Vec<LeaseState>, Trouble> {
+    pub(super) async fn leases(&self) -> Result<Vec<LeaseState>, CommandError> {
         let mut leases: Vec<LeaseState> = Vec::new();
         loop {
             let page = self
@@ -172,7 +172,7 @@ impl Held {
         }
     }
 
-    pub(super) async fn set_leases(&self, ttls: &[(i64, Duration)]) -> Result<(), Trouble> {
+    pub(super) async fn set_leases(&self, ttls: &[(i64, Duration)]) -> Result<(), CommandError> {
         let lease = |(id, ttl): &(i64, Duration)| (LeaseId(id.cast_unsigned()), ttl.as_millis() as u64);
         for ttls in ttls.chunks(LEASES_AT_ONCE) {
             self.step(Replay::Leases(ttls.iter().map(lease).collect()))
@@ -181,12 +181,12 @@ impl Held {
         Ok(())
     }
 
-    pub(super) async fn release(&self) -> Result<(), Trouble> {
+    pub(super) async fn release(&self) -> Result<(), CommandError> {
         self.step(Replay::Release(Hold::Replay)).await.map(drop)
     }
 
     /// Ends the hold without etcd.
-    pub(super) async fn abandon(self) -> Result<(), Trouble> {
+    pub(super) async fn abandon(self) -> Result<(), CommandError> {
         let leases = self.leases().await?;
         let unknown = leases.iter().filter(|lease| lease.ttl_ms == MAX_TTL_MS);
         let ttls = Vec::from_iter(unknown.map(|lease| (lease.id.0.cast_signed(), ABANDONED_TTL)));

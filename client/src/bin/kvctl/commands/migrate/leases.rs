@@ -9,7 +9,7 @@ use raftkv_client::{Client, ErrorCode, LeaseId};
 use raftkv_protocol::MAX_TXN_KEYS;
 
 use super::MigrationError;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Number of leases that are read or created at the same time.
 pub(super) const CONCURRENT_LEASES: usize = 250;
@@ -31,7 +31,7 @@ impl Leases {
         }
     }
 
-    pub(super) async fn grant(&self, ttls: &[(i64, Duration)]) -> Result<(), Trouble> {
+    pub(super) async fn grant(&self, ttls: &[(i64, Duration)]) -> Result<(), CommandError> {
         for ttls in ttls.chunks(CONCURRENT_LEASES) {
             let grants = ttls
                 .iter()
@@ -46,8 +46,8 @@ impl Leases {
     /// Renews the leases while `work` runs, and once more at its end.
     pub(super) async fn keep_alive_during<T>(
         &self,
-        work: impl Future<Output = Result<T, Trouble>>,
-    ) -> Result<T, Trouble> {
+        work: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, CommandError> {
         let mut work = pin!(work);
         loop {
             let renewal = async {
@@ -64,7 +64,7 @@ impl Leases {
         }
     }
 
-    async fn renew(&self) -> Result<(), Trouble> {
+    async fn renew(&self) -> Result<(), CommandError> {
         let ids = self.created.borrow().clone();
         for ids in ids.chunks(MAX_TXN_KEYS) {
             if self.client.renew_leases(ids).await?.contains(&None) {
@@ -76,7 +76,7 @@ impl Leases {
 }
 
 /// Creates one lease. It can exist already, after an interrupted run or the migration of another prefix.
-async fn grant(client: Client, id: LeaseId, ttl: Duration) -> Result<LeaseId, Trouble> {
+async fn grant(client: Client, id: LeaseId, ttl: Duration) -> Result<LeaseId, CommandError> {
     match client.grant_lease_with_id(id, ttl).await {
         Ok(_) => Ok(id),
         Err(error) if error.code() == Some(ErrorCode::LeaseExists) => match client.renew_lease(id).await? {

@@ -6,7 +6,7 @@ use raftkv_client::{Client, ClientBuilder, Error, ErrorCode, Failure, RuleSource
 
 use super::source::SourceFlags;
 use crate::connection::Options;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Minimum time-out of a request during a hold. It outlasts elections and restarts.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -19,7 +19,7 @@ pub(super) struct Login {
 impl Login {
     /// Takes the user of etcd, unless `kvctl` has an identity of its own here. An open cluster ignores that login, and
     /// accepts it once it has etcd's users.
-    pub(super) async fn choose(options: &Options, source: &SourceFlags) -> Result<Login, Trouble> {
+    pub(super) async fn choose(options: &Options, source: &SourceFlags) -> Result<Login, CommandError> {
         let (mut builder, timeout) = (options.secured_builder(), options.timeout);
         if let Some((user, password)) = source.user().filter(|_| options.login.builder().is_none()) {
             let identity = options.lasting_client()?.auth().whoami().await?;
@@ -32,7 +32,7 @@ impl Login {
     }
 
     /// Logs in anew, and refuses a client that is no administrator.
-    pub(super) async fn client(&self) -> Result<Client, Trouble> {
+    pub(super) async fn client(&self) -> Result<Client, CommandError> {
         let client = self.builder.clone().build()?;
         if client.auth().whoami().await?.is_administrator {
             return Ok(client);
@@ -43,7 +43,7 @@ impl Login {
     }
 
     /// Like [`Login::client`], for a hold.
-    pub(super) async fn patient_client(&self) -> Result<Client, Trouble> {
+    pub(super) async fn patient_client(&self) -> Result<Client, CommandError> {
         Ok(self.client().await?.with_timeout(self.timeout.max(PATIENCE)))
     }
 }

@@ -22,7 +22,7 @@ use super::snapshot::Snapshot;
 use super::source::Source;
 use super::users;
 use super::{MigrationError, REPORT_INTERVAL};
-use crate::outcome::{Trouble, counted};
+use crate::outcome::{CommandError, counted};
 use crate::output::progress;
 
 /// Silence of etcd after which the changed keys are compared.
@@ -53,7 +53,7 @@ impl<'a> Replayer<'a> {
         (source, etcd_cluster): (&'a mut Source, u64),
         client: Client,
         sizes: &'a Sizes,
-    ) -> Result<Replayer<'a>, Trouble> {
+    ) -> Result<Replayer<'a>, CommandError> {
         let snapshot = Snapshot::take(source, sizes, 1).await?;
         let progress = Progress {
             etcd_cluster,
@@ -90,7 +90,11 @@ impl<'a> Replayer<'a> {
     }
 
     /// Follows etcd until an error. With `quiet_for`, finishes the migration instead.
-    pub(super) async fn run(mut self, login: &Login, quiet_for: Option<Duration>) -> Result<(), Trouble> {
+    pub(super) async fn run(
+        mut self,
+        login: &Login,
+        quiet_for: Option<Duration>,
+    ) -> Result<(), CommandError> {
         loop {
             let attempt = async {
                 self.prepare(login, quiet_for.is_some()).await?;
@@ -100,14 +104,14 @@ impl<'a> Replayer<'a> {
                 }
             };
             match attempt.await {
-                Err(trouble) if matches!(trouble.specific(), Some(MigrationError::Compacted)) => {}
+                Err(error) if matches!(error.specific(), Some(MigrationError::Compacted)) => {}
                 outcome => return outcome,
             }
         }
     }
 
     /// Reaches a verified revision from which etcd has all changes.
-    async fn prepare(&mut self, login: &Login, is_finishing: bool) -> Result<(), Trouble> {
+    async fn prepare(&mut self, login: &Login, is_finishing: bool) -> Result<(), CommandError> {
         if self.snapshot.is_none()
             && let Some(reason) = self.need_for_snapshot().await?
         {
@@ -137,7 +141,7 @@ impl<'a> Replayer<'a> {
     }
 
     /// Copies the users of a new snapshot, and makes sure that the keys are as protected as in etcd.
-    async fn protect(&mut self, login: &Login) -> Result<(), Trouble> {
+    async fn protect(&mut self, login: &Login) -> Result<(), CommandError> {
         let mut users = self.held.progress.users;
         if let Some(snapshot) = &mut self.snapshot {
             snapshot.copy_users(&self.held).await?;
@@ -150,7 +154,7 @@ impl<'a> Replayer<'a> {
         users::require_protection(self.source, &self.held.client, &KeySpan::all()).await
     }
 
-    async fn need_for_snapshot(&mut self) -> Result<Option<&'static str>, Trouble> {
+    async fn need_for_snapshot(&mut self) -> Result<Option<&'static str>, CommandError> {
         Ok(if self.held.progress.users.is_none() {
             Some("the last run has ended before its copy")
         } else if !self.source.has_history_from(self.held.revision).await? {
@@ -162,7 +166,7 @@ impl<'a> Replayer<'a> {
         })
     }
 
-    async fn have_users_changed(&mut self) -> Result<bool, Trouble> {
+    async fn have_users_changed(&mut self) -> Result<bool, CommandError> {
         Ok(
             match self
                 .held
@@ -176,7 +180,7 @@ impl<'a> Replayer<'a> {
         )
     }
 
-    async fn follow(&mut self) -> Result<(), Trouble> {
+    async fn follow(&mut self) -> Result<(), CommandError> {
         eprintln!(
             "kvctl: following etcd from revision {}; to switch, interrupt and run with --finish",
             self.position
@@ -201,7 +205,7 @@ impl<'a> Replayer<'a> {
     }
 
     /// Applies and returns the next events. Returns none after the silence `wait`.
-    async fn advance(&mut self, wait: Option<Duration>) -> Result<Vec<Event>, Trouble> {
+    async fn advance(&mut self, wait: Option<Duration>) -> Result<Vec<Event>, CommandError> {
         let events = self.source.changes_within(self.position, wait).await?;
         let records = Vec::from_iter(events.iter().map(record_of));
         let mut through = self.position;
@@ -227,7 +231,7 @@ impl<'a> Replayer<'a> {
         Ok(events)
     }
 
-    async fn verify_all(&mut self) -> Result<(), Trouble> {
+    async fn verify_all(&mut self) -> Result<(), CommandError> {
         let copies = (&self.held.client, &KeySpan::all());
         let mut comparison = Comparison::begin(self.source, copies, self.held.revision).await?;
         let mut differing = Differing::default();
@@ -249,7 +253,7 @@ impl<'a> Replayer<'a> {
         Ok(())
     }
 
-    async fn verify_changes(&mut self) -> Result<(), Trouble> {
+    async fn verify_changes(&mut self) -> Result<(), CommandError> {
         let changed = Vec::from_iter(std::mem::take(&mut self.changed));
         if changed.is_empty() {
             return Ok(());
@@ -278,7 +282,7 @@ impl<'a> Replayer<'a> {
     }
 
     /// Stores or reports the result of a comparison.
-    async fn conclude(&mut self, Differing { count, first }: Differing) -> Result<(), Trouble> {
+    async fn conclude(&mut self, Differing { count, first }: Differing) -> Result<(), CommandError> {
         let revision = self.held.revision;
         if let Some(first) = first {
             self.held.check_unchanged().await?;
@@ -293,7 +297,7 @@ impl<'a> Replayer<'a> {
         self.held.save().await
     }
 
-    async fn finish(&mut self, quiet_for: Duration) -> Result<(), Trouble> {
+    async fn finish(&mut self, quiet_for: Duration) -> Result<(), CommandError> {
         let quiet_from = self.source.header().await?.revision;
         let quiet_until = Instant::now() + quiet_for;
         self.catch_up(quiet_from).await?;
@@ -323,7 +327,7 @@ impl<'a> Replayer<'a> {
     /// Gives the cluster the leases of its revision, and returns their number. `known` has times to live.
     ///
     /// A lease whose keys have expired must not exist, or its client would renew it and believe that it has them.
-    async fn copy_leases(&mut self, known: &BTreeMap<i64, Duration>) -> Result<usize, Trouble> {
+    async fn copy_leases(&mut self, known: &BTreeMap<i64, Duration>) -> Result<usize, CommandError> {
         let mut ids = BTreeSet::from_iter(self.source.leases().await?.iter().map(|lease| lease.id));
         let mut ttls = Vec::new();
         for lease in self.held.leases().await? {
@@ -344,7 +348,7 @@ impl<'a> Replayer<'a> {
 
     /// Applies all changes of etcd, and fails if a client has made one after `quiet_from`. Deletes of leased keys are
     /// expected, because the leases of the stopped clients expire.
-    async fn catch_up(&mut self, quiet_from: i64) -> Result<(), Trouble> {
+    async fn catch_up(&mut self, quiet_from: i64) -> Result<(), CommandError> {
         let latest = self.source.header().await?.revision;
         let is_expiry = |event: &&Event| {
             event.kind == EventType::Delete as i32 && event.prev_kv.as_ref().is_some_and(|kv| kv.lease != 0)

@@ -6,7 +6,7 @@ use raftkv_protocol::{AdmittedSizes, Limits, MAX_VALUE_BYTES};
 use super::source::Source;
 use crate::connection::Options;
 use crate::connection::each::ask_members;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::escaped;
 use crate::output::progress;
 
@@ -24,7 +24,7 @@ pub(super) struct Sizes {
 
 impl Sizes {
     /// Asks the members. Those that do not answer cannot receive writes either.
-    pub(super) async fn of_cluster(options: &Options) -> Result<Sizes, Trouble> {
+    pub(super) async fn of_cluster(options: &Options) -> Result<Sizes, CommandError> {
         let members = options.lasting_client()?.status().await?.members;
         let answers = ask_members(
             options,
@@ -33,18 +33,18 @@ impl Sizes {
         )
         .await?;
         let usual = AdmittedSizes::new(&Limits::default(), ETCD_WRITE_BYTES);
-        let least = |size: fn(AdmittedSizes) -> usize| {
+        let min = |size: fn(AdmittedSizes) -> usize| {
             let infos = answers.iter().filter_map(|answer| answer.outcome.as_ref().ok());
             let sizes = infos.map(|info| size(info.sizes.unwrap_or(usual)));
             sizes.min().unwrap_or(size(usual))
         };
         Ok(Sizes {
             limits: Limits {
-                key_bytes: least(|sizes| sizes.key_bytes),
-                value_bytes: least(|sizes| sizes.value_bytes),
+                key_bytes: min(|sizes| sizes.key_bytes),
+                value_bytes: min(|sizes| sizes.value_bytes),
                 ..Limits::default()
             },
-            etcd_write_bytes: least(|sizes| sizes.etcd_write_bytes),
+            etcd_write_bytes: min(|sizes| sizes.etcd_write_bytes),
         })
     }
 
@@ -54,7 +54,7 @@ impl Sizes {
         source: &mut Source,
         span: &KeySpan,
         revision: i64,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), CommandError> {
         let shown = progress::activity("checking sizes");
         let (mut unread, mut count) = (Some(span.clone()), 0);
         while let Some(span) = unread {
@@ -81,7 +81,7 @@ impl Sizes {
     }
 
     /// Checks one change.
-    pub(super) fn check(&self, key: &[u8], value: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn check(&self, key: &[u8], value: &[u8]) -> Result<(), CommandError> {
         refuse(usize::from(!self.fits(key, value)))
     }
 
@@ -113,7 +113,7 @@ impl Sizes {
     }
 }
 
-fn refuse(count: usize) -> Result<(), Trouble> {
+fn refuse(count: usize) -> Result<(), CommandError> {
     let keys = match count {
         0 => return Ok(()),
         1 => "the key".to_owned(),

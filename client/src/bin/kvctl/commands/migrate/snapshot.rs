@@ -14,7 +14,7 @@ use super::held::Held;
 use super::sizes::Sizes;
 use super::source::Source;
 use super::users::{self, EtcdUsers};
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::escaped;
 use crate::output::progress;
 
@@ -31,7 +31,11 @@ fn unreadable(error: impl std::fmt::Display) -> MigrationError {
 
 impl Snapshot {
     /// Downloads a snapshot, and checks the sizes of its changes after the revision `after`.
-    pub(super) async fn take(source: &mut Source, sizes: &Sizes, after: i64) -> Result<Snapshot, Trouble> {
+    pub(super) async fn take(
+        source: &mut Source,
+        sizes: &Sizes,
+        after: i64,
+    ) -> Result<Snapshot, CommandError> {
         let status = source.auth_status().await?;
         let file = source.snapshot().await?;
         let shown = progress::activity("checking the snapshot");
@@ -71,7 +75,7 @@ impl Snapshot {
     }
 
     /// Copies the users, unless the cluster has its own.
-    pub(super) async fn copy_users(&mut self, held: &Held) -> Result<(), Trouble> {
+    pub(super) async fn copy_users(&mut self, held: &Held) -> Result<(), CommandError> {
         if held.progress.copies_users {
             users::copy(&held.client, self.database.users().map_err(unreadable)?).await?;
         }
@@ -79,7 +83,7 @@ impl Snapshot {
     }
 
     /// Copies the changes that the cluster lacks. The users must have been copied.
-    pub(super) async fn load(mut self, held: &mut Held) -> Result<(), Trouble> {
+    pub(super) async fn load(mut self, held: &mut Held) -> Result<(), CommandError> {
         held.progress.users = Some(self.users);
         held.progress.compacted = self.database.compacted().map_err(unreadable)?;
         if held.revision < held.progress.compacted.0.cast_signed() {
@@ -117,7 +121,7 @@ impl Snapshot {
     }
 
     /// The keys of the cluster that etcd has deleted in revisions that it has compacted since.
-    async fn vanished_keys(&mut self, held: &Held) -> Result<Vec<Bytes>, Trouble> {
+    async fn vanished_keys(&mut self, held: &Held) -> Result<Vec<Bytes>, CommandError> {
         let compacted = held.progress.compacted;
         if held.revision == 1 || held.revision >= compacted.0.cast_signed() {
             return Ok(Vec::new());

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::MigrationError;
 use super::source::Source;
-use crate::outcome::{Trouble, counted};
+use crate::outcome::{CommandError, counted};
 
 /// The state of authentication in a snapshot.
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -19,7 +19,7 @@ pub(super) struct EtcdUsers {
 }
 
 /// Returns whether the cluster has neither users, roles nor an access file, which those of etcd would displace.
-pub(super) async fn can_be_copied(client: &Client) -> Result<bool, Trouble> {
+pub(super) async fn can_be_copied(client: &Client) -> Result<bool, CommandError> {
     let auth = client.auth();
     Ok(auth.status().await?.rules == RuleSource::None
         && auth.users().await?.is_empty()
@@ -27,7 +27,7 @@ pub(super) async fn can_be_copied(client: &Client) -> Result<bool, Trouble> {
 }
 
 /// Makes the users and roles of the cluster equal to those of etcd.
-pub(super) async fn copy(client: &Client, wanted: AuthImport) -> Result<(), Trouble> {
+pub(super) async fn copy(client: &Client, wanted: AuthImport) -> Result<(), CommandError> {
     let auth = client.auth();
     for user in auth.users().await? {
         let Some(kept) = wanted.users.iter().find(|kept| kept.name == user.name) else {
@@ -56,7 +56,7 @@ pub(super) async fn copy(client: &Client, wanted: AuthImport) -> Result<(), Trou
 }
 
 /// Enables the copied users, unless an earlier run has done so.
-pub(super) async fn enable(client: &Client) -> Result<(), Trouble> {
+pub(super) async fn enable(client: &Client) -> Result<(), CommandError> {
     if client.auth().status().await?.rules != RuleSource::Users {
         client.auth().enable().await?;
         eprintln!("kvctl: authentication is enabled, with the users of etcd");
@@ -69,7 +69,7 @@ pub(super) async fn require_protection(
     source: &Source,
     client: &Client,
     span: &KeySpan,
-) -> Result<(), Trouble> {
+) -> Result<(), CommandError> {
     if !source.needs_protection() {
         return Ok(());
     }

@@ -7,7 +7,7 @@ use clap::Args;
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use super::{LoginOptions, ask, first_line};
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The flag for the present password.
 #[derive(Args, Debug)]
@@ -22,13 +22,13 @@ impl CurrentPassword {
         self.current_password_file.is_some()
     }
 
-    pub(crate) fn read(&self, login: &LoginOptions) -> Result<String, Trouble> {
+    pub(crate) fn read(&self, login: &LoginOptions) -> Result<String, CommandError> {
         let of_login = login.login.get().map(|login| &login.password.0);
         match (&self.current_password_file, of_login) {
             (Some(path), _) => first_line(path),
             (None, Some(password)) if !password.starts_with(TOKEN_PREFIX) => Ok(password.clone()),
             (None, _) if io::stderr().is_terminal() => ask("Current password"),
-            (None, _) => Err(Trouble::Usage(
+            (None, _) => Err(CommandError::Usage(
                 "a token or certificate is not enough to change the password: add --current-password-file",
             )),
         }

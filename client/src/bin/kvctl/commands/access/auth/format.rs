@@ -5,14 +5,14 @@ use raftkv_tls::token::Expiry;
 use serde_json::{Map, Value, json};
 use std::time::{Duration, SystemTime};
 
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 pub(super) use crate::output::spans::keys;
 use crate::output::table::{Table, columns};
 use crate::output::{self, Format};
 
 /// Prints the auth revision after a change.
-pub(crate) fn changed(format: Format, revision: u64) -> Result<Outcome, Trouble> {
+pub(crate) fn changed(format: Format, revision: u64) -> Result<Outcome, CommandError> {
     output::write_change(&match format {
         Format::Text | Format::Table => format!("auth revision {revision}\n").into_bytes(),
         Format::Json => output::document(&json!({ "auth_revision": revision })),
@@ -26,7 +26,7 @@ pub(crate) fn listing(
     header: &[&str],
     rows: Vec<Vec<String>>,
     document: &Value,
-) -> Result<Outcome, Trouble> {
+) -> Result<Outcome, CommandError> {
     output::write(&match format {
         Format::Text => columns(&rows).into_bytes(),
         Format::Table => {

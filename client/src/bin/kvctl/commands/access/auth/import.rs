@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::{format, mistyped, role};
 use crate::input::confirm;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::table::columns;
 use crate::output::{self, Format};
 
@@ -46,8 +46,8 @@ pub(super) struct ImportAccess {
 }
 
 impl ImportAccess {
-    pub(super) async fn run(&self, auth: &Auth, format: Format) -> Result<Outcome, Trouble> {
-        let unusable = |source| Trouble::ReadLines {
+    pub(super) async fn run(&self, auth: &Auth, format: Format) -> Result<Outcome, CommandError> {
+        let unusable = |source| CommandError::ReadLines {
             path: self.file.clone(),
             source,
         };

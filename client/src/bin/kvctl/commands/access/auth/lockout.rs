@@ -8,7 +8,7 @@ use raftkv_protocol::ROOT;
 
 use super::format;
 use crate::input::confirm;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The end of a way to log in that does not expire.
 const NEVER: u64 = u64::MAX;
@@ -33,7 +33,7 @@ pub(crate) struct Lockout {
 
 impl Lockout {
     /// Guards the change, unless the flag has confirmed it.
-    pub(crate) async fn check(&self, auth: &Auth, change: Change<'_>) -> Result<(), Trouble> {
+    pub(crate) async fn check(&self, auth: &Auth, change: Change<'_>) -> Result<(), CommandError> {
         match self.force {
             true => Ok(()),
             false => change.confirm(auth).await,
@@ -43,7 +43,7 @@ impl Lockout {
 
 impl Change<'_> {
     /// Asks or refuses if the change takes the last lasting way in which an administrator can log in.
-    pub(super) async fn confirm(self, auth: &Auth) -> Result<(), Trouble> {
+    pub(super) async fn confirm(self, auth: &Auth) -> Result<(), CommandError> {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         match Logins::read(auth).await {
             Ok(logins) => logins

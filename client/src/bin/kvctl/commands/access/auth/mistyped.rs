@@ -4,15 +4,15 @@ use raftkv_client::KeySpan;
 
 use super::format;
 use crate::input::confirm;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Guards a permission for keys that look like a pattern, a folder or a list.
-pub(super) fn check(span: &KeySpan) -> Result<(), Trouble> {
+pub(super) fn check(span: &KeySpan) -> Result<(), CommandError> {
     check_effect("permits", span)
 }
 
 /// Like [`check`] for a prefix, which may also lack its separator.
-pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), Trouble> {
+pub(super) fn check_prefix(prefix: &[u8]) -> Result<(), CommandError> {
     let span = KeySpan::prefix(prefix);
     match open_end(prefix) {
         Some(doubt) if self::doubt(&span).is_none() => {
@@ -34,7 +34,7 @@ pub(super) fn open_end(prefix: &[u8]) -> Option<String> {
 }
 
 /// Like [`check`] for a change with another effect, which is a verb.
-pub(crate) fn check_effect(effect: &str, span: &KeySpan) -> Result<(), Trouble> {
+pub(crate) fn check_effect(effect: &str, span: &KeySpan) -> Result<(), CommandError> {
     let Some(doubt) = doubt(span) else {
         return Ok(());
     };

@@ -11,7 +11,7 @@ use super::mistyped;
 use crate::connection::Options;
 use crate::input::confirm;
 use crate::input::span::{SpanArguments, keys_up_to};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 
 /// List, add or change roles, which are named sets of permissions
@@ -91,9 +91,9 @@ struct Keys {
 }
 
 impl Keys {
-    fn span(&self) -> Result<KeySpan, Trouble> {
+    fn span(&self) -> Result<KeySpan, CommandError> {
         match &self.key {
-            Some(key) if key.is_empty() => Err(Trouble::EmptyKey),
+            Some(key) if key.is_empty() => Err(CommandError::EmptyKey),
             Some(key) => Ok(KeySpan::one(key.as_encoded_bytes())),
             None => self.range.span(),
         }
@@ -101,7 +101,7 @@ impl Keys {
 }
 
 impl RoleArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let auth = options.client()?.auth();
         let revision = match &self.action {
             Action::List => return print(options.output, &auth.roles().await?),
@@ -142,7 +142,7 @@ fn print_granted(
     revision: u64,
     role: &str,
     granted: &Permission,
-) -> Result<Outcome, Trouble> {
+) -> Result<Outcome, CommandError> {
     output::write_change(&match format {
         Format::Text | Format::Table => {
             let (access, keys) = (format::kind(granted.kind), format::keys(&granted.span()));
@@ -181,7 +181,7 @@ pub(super) fn role_json(role: &Role) -> serde_json::Value {
     json!({"name": role.name, "permissions": role.permissions.iter().map(permission_json).collect::<Vec<_>>()})
 }
 
-fn print(format: Format, roles: &[Role]) -> Result<Outcome, Trouble> {
+fn print(format: Format, roles: &[Role]) -> Result<Outcome, CommandError> {
     let document = json!({ "roles": roles.iter().map(role_json).collect::<Vec<_>>() });
     listing(
         format,

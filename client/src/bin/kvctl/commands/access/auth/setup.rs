@@ -8,7 +8,7 @@ use raftkv_protocol::internal::BACKUP_ROLE;
 use super::user::grant;
 use crate::connection::Options;
 use crate::connection::password::NewPassword;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Create the user root, set its password and enable authentication, as far as that is not done yet
 ///
@@ -27,18 +27,18 @@ pub(super) struct Setup {
 
 impl Setup {
     /// Returns the auth revision afterwards.
-    pub(super) async fn run(&self, options: &Options) -> Result<u64, Trouble> {
+    pub(super) async fn run(&self, options: &Options) -> Result<u64, CommandError> {
         let (name, role) = match self.backup_user.as_deref() {
             None => (ROOT, ROOT),
             Some(name) if name == ROOT || name.contains(':') => {
-                return Err(Trouble::Usage(
+                return Err(CommandError::Usage(
                     "--backup-user needs a name other than root, and without ':'",
                 ));
             }
             Some(name) => (name, BACKUP_ROLE),
         };
         let Some(new) = self.password.read_unconfirmed(name)? else {
-            return Err(Trouble::Usage(
+            return Err(CommandError::Usage(
                 "auth setup needs a password; without one, use kvctl user add and kvctl auth enable",
             ));
         };
@@ -73,7 +73,7 @@ impl Setup {
 }
 
 /// Returns whether this is the password of a user.
-async fn logs_in(options: &Options, name: &str, password: &str) -> Result<bool, Trouble> {
+async fn logs_in(options: &Options, name: &str, password: &str) -> Result<bool, CommandError> {
     let builder = Client::builder().password(name, password);
     let builder = builder.endpoints(options.endpoints()).timeout(options.timeout);
     let client = options.tls.apply_certificates(builder).build()?;

@@ -11,7 +11,7 @@ use super::passwd::Passwd;
 use super::{Change, Lockout};
 use crate::connection::Options;
 use crate::connection::password::NewPassword;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::Format;
 
 /// List, add or change the users of the cluster
@@ -76,7 +76,7 @@ enum Action {
 }
 
 impl UserArguments {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let auth = options.client()?.auth();
         let revision = match &self.action {
             Action::List => return print(options.output, &auth.users().await?),
@@ -110,9 +110,9 @@ impl UserArguments {
     }
 }
 
-async fn add(auth: &Auth, name: &str, roles: &[String], password: &NewPassword) -> Result<u64, Trouble> {
+async fn add(auth: &Auth, name: &str, roles: &[String], password: &NewPassword) -> Result<u64, CommandError> {
     if name.contains(':') {
-        return Err(Trouble::Usage(
+        return Err(CommandError::Usage(
             "the name of a user must not contain ':'; the password comes from the terminal or standard input",
         ));
     }
@@ -123,7 +123,9 @@ async fn add(auth: &Auth, name: &str, roles: &[String], password: &NewPassword) 
     }
     let mut revision = auth.add_user(name, password.as_deref()).await?;
     for role in roles {
-        revision = grant(auth, name, role).await.map_err(Trouble::UserWithoutRoles)?;
+        revision = grant(auth, name, role)
+            .await
+            .map_err(CommandError::UserWithoutRoles)?;
     }
     Ok(revision)
 }
@@ -134,10 +136,10 @@ async fn add_if_absent(
     name: &str,
     roles: &[String],
     password: &NewPassword,
-) -> Result<u64, Trouble> {
+) -> Result<u64, CommandError> {
     match auth.user(name).await {
         Err(AuthFailure::Refused(AuthError::UserNotFound)) => match add(auth, name, roles, password).await {
-            Err(Trouble::Auth(AuthFailure::Refused(AuthError::UserExists))) => {}
+            Err(CommandError::Auth(AuthFailure::Refused(AuthError::UserExists))) => {}
             added => return added,
         },
         found => drop(found?),
@@ -156,7 +158,7 @@ pub(super) async fn grant(auth: &Auth, name: &str, role: &str) -> Result<u64, Au
     auth.grant_role(name, role).await
 }
 
-fn print(format: Format, users: &[UserInfo]) -> Result<Outcome, Trouble> {
+fn print(format: Format, users: &[UserInfo]) -> Result<Outcome, CommandError> {
     let row = |user: &UserInfo| {
         let login = if user.has_password {
             "password"

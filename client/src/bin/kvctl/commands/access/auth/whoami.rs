@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::format;
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, Format};
 
 /// Print the name under which the cluster sees this client, and its permissions
@@ -16,7 +16,7 @@ use crate::output::{self, Format};
 pub(crate) struct WhoAmI {}
 
 impl WhoAmI {
-    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, Trouble> {
+    pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let identity = options.client()?.auth().whoami().await?;
         output::write(&match options.output {
             Format::Text | Format::Table => text(&identity),

@@ -15,7 +15,7 @@ use raftkv_tls::mint::{Authority, Minted};
 use super::error::CertificateError;
 use super::files::{PUBLIC, Pair, exists, read, replace};
 use super::index::{Index, Serial};
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Base name of the authority's own files.
 pub(super) const AUTHORITY: &str = "ca";
@@ -52,18 +52,18 @@ impl Directory {
     }
 
     /// Waits for other commands in this directory, so that neither loses what the other has revoked.
-    fn lock(&self) -> Result<File, Trouble> {
+    fn lock(&self) -> Result<File, CommandError> {
         let locked = std::fs::create_dir_all(&self.path)
             .and_then(|()| File::open(&self.path))
             .and_then(|directory| directory.lock().map(|()| directory));
-        locked.map_err(|source| Trouble::WriteFile {
+        locked.map_err(|source| CommandError::WriteFile {
             path: self.path.clone(),
             source,
         })
     }
 
     /// Creates an authority, unless the directory has a file of one.
-    pub(super) fn create_authority(&self) -> Result<(), Trouble> {
+    pub(super) fn create_authority(&self) -> Result<(), CommandError> {
         let _lock = self.lock()?;
         if self.has_authority() {
             return Ok(());
@@ -73,7 +73,7 @@ impl Directory {
         replace(&self.list(), &authority.revoke_none()?, PUBLIC)
     }
 
-    pub(super) fn open(&self) -> Result<Issuer<'_>, Trouble> {
+    pub(super) fn open(&self) -> Result<Issuer<'_>, CommandError> {
         if !self.has_authority() {
             return Err(CertificateError::NoAuthority(self.path.clone()).into());
         }
@@ -111,7 +111,7 @@ impl Directory {
         }
     }
 
-    fn read_index(&self) -> Result<Index, Trouble> {
+    fn read_index(&self) -> Result<Index, CommandError> {
         let path = self.index();
         match exists(&path) {
             true => Index::parse(&read(&path)?).map_err(|line| CertificateError::Index { path, line }.into()),
@@ -142,14 +142,14 @@ impl Issuer<'_> {
     }
 
     /// The serial numbers in a file with certificates of this authority.
-    pub(super) fn serials_in(&self, path: &Path) -> Result<Vec<Serial>, Trouble> {
+    pub(super) fn serials_in(&self, path: &Path) -> Result<Vec<Serial>, CommandError> {
         let serials = self.authority.serials(&read(path)?);
         let path = path.to_owned();
         serials.map_err(|source| CertificateError::Unusable { path, source }.into())
     }
 
     /// Records the present certificate of a name, which an earlier release may have issued. Returns whether it was unknown.
-    pub(super) fn adopt(&mut self, name: &str) -> Result<bool, Trouble> {
+    pub(super) fn adopt(&mut self, name: &str) -> Result<bool, CommandError> {
         let mut was_unknown = false;
         for serial in self.serials_in(&Pair::of(&self.directory.path, name).certificate)? {
             was_unknown |= self.index.record(name, serial);
@@ -158,7 +158,7 @@ impl Issuer<'_> {
     }
 
     /// Writes a new certificate. It is recorded first, so that a crash leaves none that cannot be revoked by its name.
-    pub(super) fn deliver(mut self, name: &str, minted: &Minted) -> Result<(), Trouble> {
+    pub(super) fn deliver(mut self, name: &str, minted: &Minted) -> Result<(), CommandError> {
         for serial in self.authority.serials(&minted.certificate)? {
             self.index.record(name, serial);
         }
@@ -166,13 +166,13 @@ impl Issuer<'_> {
         Pair::of(&self.directory.path, name).write(minted)
     }
 
-    pub(super) fn revoke(mut self, serials: &[Serial]) -> Result<(), Trouble> {
+    pub(super) fn revoke(mut self, serials: &[Serial]) -> Result<(), CommandError> {
         self.index.revoked.extend(serials.iter().cloned());
         self.save()
     }
 
     /// Writes the index, and the list if it lacks a revocation.
-    fn save(&mut self) -> Result<(), Trouble> {
+    fn save(&mut self) -> Result<(), CommandError> {
         replace(&self.directory.index(), &self.index.to_string(), PUBLIC)?;
         let mut is_outdated = self.list.is_none() || !self.directory.mentions_index();
         let list = self.list.get_or_insert_default();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use raftkv_tls::mint::MintError;
 use thiserror::Error;
 
-use crate::outcome::{Exit, Trouble};
+use crate::outcome::{CommandError, Exit};
 
 #[derive(Debug, Error)]
 pub(super) enum CertificateError {
@@ -51,9 +51,9 @@ pub(super) enum CertificateError {
     Unknown { argument: PathBuf, directory: PathBuf },
 }
 
-impl From<CertificateError> for Trouble {
-    fn from(error: CertificateError) -> Trouble {
+impl From<CertificateError> for CommandError {
+    fn from(error: CertificateError) -> CommandError {
         let (error, exit) = (Box::new(error), Exit::Usage);
-        Trouble::Specific { error, exit }
+        CommandError::Specific { error, exit }
     }
 }

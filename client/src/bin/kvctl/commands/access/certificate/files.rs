@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raftkv_tls::mint::Minted;
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The mode of all files except keys.
 pub(super) const PUBLIC: u32 = 0o644;
@@ -35,7 +35,7 @@ impl Pair {
             .cloned()
     }
 
-    pub(super) fn read(&self) -> Result<Minted, Trouble> {
+    pub(super) fn read(&self) -> Result<Minted, CommandError> {
         Ok(Minted {
             certificate: read(&self.certificate)?,
             key: read(&self.key)?,
@@ -43,7 +43,7 @@ impl Pair {
     }
 
     /// Writes the key first: a new key beside the old certificate is not mistaken for a renewed certificate.
-    pub(super) fn write(&self, minted: &Minted) -> Result<(), Trouble> {
+    pub(super) fn write(&self, minted: &Minted) -> Result<(), CommandError> {
         replace(&self.key, &minted.key, SECRET)?;
         replace(&self.certificate, &minted.certificate, PUBLIC)
     }
@@ -54,16 +54,16 @@ pub(super) fn exists(path: &Path) -> bool {
     path.symlink_metadata().is_ok()
 }
 
-pub(super) fn read(path: &Path) -> Result<String, Trouble> {
+pub(super) fn read(path: &Path) -> Result<String, CommandError> {
     let text = std::fs::read(path).and_then(|bytes| Ok(raftkv_tls::text::decode(&bytes)?.to_owned()));
-    text.map_err(|source| Trouble::ReadLines {
+    text.map_err(|source| CommandError::ReadLines {
         path: path.to_owned(),
         source,
     })
 }
 
 /// Replaces a file atomically and durably: a concurrent reader sees the old content or the new.
-pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Trouble> {
+pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), CommandError> {
     let write = || -> io::Result<()> {
         let directory = path.parent().unwrap_or(Path::new("."));
         let mut file = tempfile::NamedTempFile::new_in(directory)?;
@@ -73,7 +73,7 @@ pub(super) fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Trouble>
         file.persist(path)?;
         File::open(directory)?.sync_all()
     };
-    write().map_err(|source| Trouble::WriteFile {
+    write().map_err(|source| CommandError::WriteFile {
         path: path.to_owned(),
         source,
     })

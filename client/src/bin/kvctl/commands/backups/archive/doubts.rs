@@ -7,7 +7,7 @@ use humantime::format_duration;
 use raftkv_archive::{Archive, ArchiveError};
 
 use crate::input::confirm;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Refuses a directory that is a mistyped URL of a bucket. An archive that exists there stays usable.
 pub(super) fn refuse_mistyped_bucket(path: &Path) -> Result<(), ArchiveError> {
@@ -23,7 +23,7 @@ pub(super) fn refuse_mistyped_bucket(path: &Path) -> Result<(), ArchiveError> {
 }
 
 /// Guards an unusual directory. `absolute` is the full form of `typed`.
-pub(super) fn confirm_directory(typed: &Path, absolute: &Path) -> Result<(), Trouble> {
+pub(super) fn confirm_directory(typed: &Path, absolute: &Path) -> Result<(), CommandError> {
     if looks_remote(typed) {
         let doubt = format!(
             "{} names the local directory {}",
@@ -44,7 +44,7 @@ fn looks_remote(path: &Path) -> bool {
 }
 
 /// Guards a backup or an archive in the data directory of a node.
-pub(crate) fn confirm_outside_data(path: &Path) -> Result<(), Trouble> {
+pub(crate) fn confirm_outside_data(path: &Path) -> Result<(), CommandError> {
     let is_data = |path: &&Path| ["identity", "LOCK"].iter().all(|name| path.join(name).is_file());
     // Links and `..` can lead into a data directory, or out of it.
     let path = Path::new(".").join(path);
@@ -60,7 +60,7 @@ pub(crate) fn confirm_outside_data(path: &Path) -> Result<(), Trouble> {
 }
 
 /// Guards a `keep` below the time between the full backups, which probably has a wrong unit.
-pub(super) fn confirm_keep(keep: Duration, full_every: Duration) -> Result<(), Trouble> {
+pub(super) fn confirm_keep(keep: Duration, full_every: Duration) -> Result<(), CommandError> {
     if keep >= full_every {
         return Ok(());
     }

@@ -5,13 +5,13 @@ use raftkv_client::command_line::described_clusters;
 
 use super::terminal::Terminal;
 use crate::connection::Options;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// Leaves out the endpoints of other clusters. An existing archive names its cluster, so a reused machine does not stop it.
 ///
 /// # Errors
 /// If the archive is new, and the endpoints may belong to several clusters.
-pub(super) async fn choose(archive: &Archive, options: &Options) -> Result<(), Trouble> {
+pub(super) async fn choose(archive: &Archive, options: &Options) -> Result<(), CommandError> {
     let mut endpoints = options.endpoints();
     if endpoints.len() == 1 {
         return Ok(());

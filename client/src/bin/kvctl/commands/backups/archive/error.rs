@@ -3,10 +3,10 @@
 use raftkv_archive::{ArchiveError, ClusterError};
 use raftkv_client::Error;
 
-use crate::outcome::{Exit, Trouble};
+use crate::outcome::{CommandError, Exit};
 
-impl From<ArchiveError> for Trouble {
-    fn from(error: ArchiveError) -> Trouble {
+impl From<ArchiveError> for CommandError {
+    fn from(error: ArchiveError) -> CommandError {
         let exit = match error {
             ArchiveError::Cluster(ClusterError::Refused(failure)) => return Error::Rejected(failure).into(),
             ArchiveError::Location(_)
@@ -23,6 +23,6 @@ impl From<ArchiveError> for Trouble {
             _ => Exit::ConditionFailed,
         };
         let error = Box::new(error);
-        Trouble::Specific { error, exit }
+        CommandError::Specific { error, exit }
     }
 }

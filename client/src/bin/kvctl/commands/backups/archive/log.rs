@@ -7,7 +7,7 @@ use raftkv_protocol::archive::ArchivedChange;
 use raftkv_protocol::format_utc;
 use serde_json::{Map, json};
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::escaped;
 use crate::output::table::Table;
 use crate::output::{self, Format, Printed, Reader};
@@ -15,9 +15,9 @@ use crate::output::{self, Format, Printed, Reader};
 const COLUMNS: [&str; 6] = ["REVISION", "TIME", "AUTHOR", "CHANGE", "KEY", "VALUE"];
 
 /// Prints the changes, also those before a failure.
-pub(super) async fn print(archive: &Archive, log: &Log<'_>, format: Format) -> Result<(), Trouble> {
+pub(super) async fn print(archive: &Archive, log: &Log<'_>, format: Format) -> Result<(), CommandError> {
     let (mut printed, mut table) = (Printed::default(), Table::new(&COLUMNS));
-    let print = |entry: LogEntry<'_>| -> Result<_, Trouble> {
+    let print = |entry: LogEntry<'_>| -> Result<_, CommandError> {
         match entry {
             LogEntry::Change(change) => match format {
                 Format::Json => printed.push(&document(change)),

@@ -30,7 +30,7 @@ impl Nodes {
     pub(super) fn new(options: &Options) -> Result<Nodes, Error> {
         Ok(Nodes {
             client: options.lasting_client()?,
-            patient: options.client_with_time(backup::LEAST_TIMEOUT)?,
+            patient: options.client_with_time(backup::MIN_TIMEOUT)?,
             timeout: options.timeout,
             took: Cell::default(),
         })
@@ -55,11 +55,7 @@ impl Nodes {
 
 /// The time-out of the next page after a slow one. It grows, because the answers to expired attempts still use the link.
 fn longer_timeout(usual: Duration, took: Duration) -> Option<Duration> {
-    (took >= usual / 2).then(|| {
-        (took * 3)
-            .clamp(backup::LEAST_TIMEOUT, LONGEST_TIMEOUT)
-            .max(usual)
-    })
+    (took >= usual / 2).then(|| (took * 3).clamp(backup::MIN_TIMEOUT, LONGEST_TIMEOUT).max(usual))
 }
 
 fn for_archive(error: Error) -> ClusterError {

@@ -5,11 +5,11 @@ use raftkv_archive::{KeyPeriod, Point, Setback, Summary, describe_keys};
 use raftkv_protocol::{Revision, format_utc};
 use serde_json::{Value, json};
 
-use crate::outcome::{Trouble, counted};
+use crate::outcome::{CommandError, counted};
 use crate::output::{self, Format};
 
 /// Prints the restorable times and the unusable files, and then returns the verdict.
-pub(super) fn print(summary: Summary, format: Format) -> Result<(), Trouble> {
+pub(super) fn print(summary: Summary, format: Format) -> Result<(), CommandError> {
     output::write(&match format {
         Format::Json => output::document(&document(&summary)),
         Format::Text | Format::Table => text(&summary).into_bytes(),
@@ -18,7 +18,7 @@ pub(super) fn print(summary: Summary, format: Format) -> Result<(), Trouble> {
 }
 
 /// Prints the result for the intact file of a backup or an extract.
-pub(super) fn print_file(revision: Revision, keys: u64, format: Format) -> Result<(), Trouble> {
+pub(super) fn print_file(revision: Revision, keys: u64, format: Format) -> Result<(), CommandError> {
     output::write(&match format {
         Format::Json => output::document(&json!({ "revision": revision.0, "keys": keys })),
         Format::Text | Format::Table => {

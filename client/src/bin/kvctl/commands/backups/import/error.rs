@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::outcome::{Exit, Trouble, counted};
+use crate::outcome::{CommandError, Exit, counted};
 
 #[derive(Debug, Error)]
 pub(super) enum ImportError {
@@ -14,18 +14,18 @@ pub(super) enum ImportError {
     Broken { reason: String, imported: u64 },
 }
 
-impl From<ImportError> for Trouble {
-    fn from(error: ImportError) -> Trouble {
+impl From<ImportError> for CommandError {
+    fn from(error: ImportError) -> CommandError {
         let exit = match error {
             ImportError::Refused(_) => Exit::Usage,
             ImportError::Broken { .. } => Exit::OutcomeUnknown,
         };
         let error = Box::new(error);
-        Trouble::Specific { error, exit }
+        CommandError::Specific { error, exit }
     }
 }
 
 /// Returns the failure of an import that has written nothing.
-pub(super) fn refused(reason: String) -> Trouble {
+pub(super) fn refused(reason: String) -> CommandError {
     ImportError::Refused(reason).into()
 }

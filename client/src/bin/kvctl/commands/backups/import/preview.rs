@@ -6,7 +6,7 @@ use serde_json::{Map, json};
 
 use super::record::Record;
 use super::writer::Counts;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::escape::{escaped, json_text};
 use crate::output::{self, Format, Printed, Reader};
 
@@ -104,7 +104,7 @@ impl Preview {
     }
 
     /// Counts the records, and prints the keys that would change.
-    pub(super) fn print(&mut self, records: &[Record], changes: Vec<Change>) -> Result<(), Trouble> {
+    pub(super) fn print(&mut self, records: &[Record], changes: Vec<Change>) -> Result<(), CommandError> {
         let mut printed = Printed::default();
         for (record, change) in records.iter().zip(changes) {
             self.totals[change as usize] += 1;

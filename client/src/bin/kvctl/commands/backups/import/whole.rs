@@ -12,7 +12,7 @@ use super::input::Input;
 use super::record::Record;
 use super::survey::{decoder_for, read_records};
 use super::unreadable;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The records of an input that have a given prefix.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct Records {
 }
 
 /// Reads a file, or standard input for `-`. Refuses every input about which an import would have doubts.
-pub(crate) fn read(path: &Path, keys: SecretKeys, prefix: &[u8]) -> Result<Records, Trouble> {
+pub(crate) fn read(path: &Path, keys: SecretKeys, prefix: &[u8]) -> Result<Records, CommandError> {
     let path = Some(path).filter(|path| path.as_os_str() != "-");
     let failed = |error| unreadable(path, error);
     let mut input = match path {

@@ -13,7 +13,7 @@ use super::preview::{Preview, compare};
 use super::record::Record;
 use super::survey::Survey;
 use crate::connection::lease_times::LeaseTimes;
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 use crate::output::{Format, Reader};
 
 /// Limits of one transaction, in keys and bytes: large enough that the fixed cost of
@@ -55,7 +55,7 @@ impl Writer<'_> {
     }
 
     /// Fails if the cluster would refuse a record for its size, or lacks a lease.
-    pub(super) async fn check(&mut self, survey: &Survey) -> Result<(), Trouble> {
+    pub(super) async fn check(&mut self, survey: &Survey) -> Result<(), CommandError> {
         if let Some(sizes) = self.client.node_info().await?.sizes {
             for (name, longest, limit) in [
                 ("key", survey.key, sizes.key_bytes),
@@ -117,7 +117,7 @@ impl Writer<'_> {
     }
 
     /// Sends a batch. A dry run only compares it.
-    pub(super) async fn send(&mut self, batch: Batch) -> Result<(), Trouble> {
+    pub(super) async fn send(&mut self, batch: Batch) -> Result<(), CommandError> {
         let mut records = Vec::new();
         for record in batch.records {
             let kept = self.with_lifetime(record).await;
@@ -150,8 +150,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn stopped(&self, line: u64, source: Error) -> Trouble {
-        Trouble::Import {
+    fn stopped(&self, line: u64, source: Error) -> CommandError {
+        CommandError::Import {
             line,
             imported: self.counts.imported,
             source,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use raftkv_client::{Failure, Revision};
 use thiserror::Error;
 
-use crate::outcome::{Exit, Trouble, counted};
+use crate::outcome::{CommandError, Exit, counted};
 
 #[derive(Debug, Error)]
 pub(super) enum SyncError {
@@ -34,8 +34,8 @@ pub(super) enum SyncError {
     Stopped { portions: usize, reason: String },
 }
 
-impl From<SyncError> for Trouble {
-    fn from(error: SyncError) -> Trouble {
+impl From<SyncError> for CommandError {
+    fn from(error: SyncError) -> CommandError {
         let exit = match error {
             SyncError::File { .. }
             | SyncError::EmptySource
@@ -45,6 +45,6 @@ impl From<SyncError> for Trouble {
             SyncError::Stopped { .. } => Exit::OutcomeUnknown,
         };
         let error = Box::new(error);
-        Trouble::Specific { error, exit }
+        CommandError::Specific { error, exit }
     }
 }

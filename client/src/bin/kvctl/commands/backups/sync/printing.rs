@@ -8,7 +8,7 @@ use serde_json::{Map, json};
 
 use super::SyncArguments;
 use super::plan::{Plan, Step};
-use crate::outcome::{Trouble, counted};
+use crate::outcome::{CommandError, counted};
 use crate::output::advice;
 use crate::output::escape::escaped;
 use crate::output::report::Report;
@@ -47,7 +47,7 @@ impl SyncArguments {
         format!("{command} --until {revision} --apply")
     }
 
-    pub(super) fn print(&self, plan: &Plan, format: Format) -> Result<(), Trouble> {
+    pub(super) fn print(&self, plan: &Plan, format: Format) -> Result<(), CommandError> {
         let has_written = self.apply && plan.has_writes();
         let [created, changed, deleted, kept] = plan.totals();
         let fields = json!({
@@ -62,8 +62,8 @@ impl SyncArguments {
             let row = || vec![escaped(key).to_string(), step.name().to_owned()];
             report.add(|| self.lines(key, step), row, || step_json(key, step));
         }
-        report.finish(&fields).map_err(|trouble| match trouble {
-            Trouble::Write(error) if has_written => Trouble::WriteAfterChange(error),
+        report.finish(&fields).map_err(|error| match error {
+            CommandError::Write(error) if has_written => CommandError::WriteAfterChange(error),
             other => other,
         })?;
         let revision = plan.revision;

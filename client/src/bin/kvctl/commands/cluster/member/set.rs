@@ -9,7 +9,7 @@ use raftkv_protocol::internal::Placement;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 
-use crate::outcome::{Exit, Trouble};
+use crate::outcome::{CommandError, Exit};
 
 /// Pause after a round that has changed nothing.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -67,8 +67,8 @@ enum Round {
 
 impl SetMembers {
     /// Returns the resulting members. Each new obstacle is printed to standard error.
-    pub(super) async fn run(&self, client: &Client) -> Result<Vec<Member>, Trouble> {
-        Placement::check_names(&self.names).map_err(Trouble::Usage)?;
+    pub(super) async fn run(&self, client: &Client) -> Result<Vec<Member>, CommandError> {
+        Placement::check_names(&self.names).map_err(CommandError::Usage)?;
         let (start, mut reported) = (Instant::now(), String::new());
         let mut not_added_since = None;
         loop {
@@ -87,7 +87,7 @@ impl SetMembers {
                 (wait, _) => (start, wait.unwrap_or(WAIT)),
             };
             if since.elapsed() >= after {
-                return Err(Trouble::Specific {
+                return Err(CommandError::Specific {
                     error: Box::new(Incomplete { after, obstacle }),
                     exit: Exit::OutcomeUnknown,
                 });

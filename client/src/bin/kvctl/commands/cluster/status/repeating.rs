@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{NodeStatus, Survey, is_of_another};
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::{self, CLEAR_SCREEN, Format, Printed, Reader, progress};
 use crate::running::signals;
 
@@ -17,22 +17,22 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(100);
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Minimum time for a node's answer. Without it, the last survey would report healthy nodes as unreachable.
-const LEAST_ANSWER_TIME: Duration = Duration::from_secs(1);
+const MIN_ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Waits until the cluster is ready, and prints the last status.
-pub(super) async fn wait(options: &Options, limit: Duration) -> Result<Outcome, Trouble> {
+pub(super) async fn wait(options: &Options, limit: Duration) -> Result<Outcome, CommandError> {
     let start = Instant::now();
     let bar = progress::activity("waiting until all members are ready");
     loop {
         let left = limit.saturating_sub(start.elapsed());
-        let survey = Survey::take(options, left.max(LEAST_ANSWER_TIME)).await?;
+        let survey = Survey::take(options, left.max(MIN_ANSWER_TIME)).await?;
         let readiness = readiness(&survey);
         if readiness.is_ok() || start.elapsed() >= limit {
             let survey = survey.with_limits(options).await?;
             bar.finish_and_clear();
             output::write(&survey.formatted(options.output))?;
             survey.print_remarks(options.output);
-            readiness.map_err(|reason| Trouble::NotReady { after: limit, reason })?;
+            readiness.map_err(|reason| CommandError::NotReady { after: limit, reason })?;
             return Ok(Outcome::Done);
         }
         sleep(WAIT_INTERVAL).await;
@@ -46,7 +46,7 @@ fn readiness(survey: &Survey) -> Result<(), String> {
         .filter(|status| !is_of_another(status, survey.cluster))
         .collect();
     if answers.is_empty() {
-        return Err(Trouble::NobodyAnswers.to_string());
+        return Err(CommandError::NobodyAnswers.to_string());
     }
     let leaders = answers.iter().filter(|status| status.role == RoleName::Leader);
     let Some(leader) = leaders.max_by_key(|status| status.term) else {
@@ -94,15 +94,15 @@ fn with_reason(problem: String, status: Option<&NodeStatus>) -> String {
 }
 
 /// Prints the status whenever it has changed, until the program is interrupted.
-pub(super) async fn watch(options: &Options) -> Result<Outcome, Trouble> {
+pub(super) async fn watch(options: &Options) -> Result<Outcome, CommandError> {
     tokio::select! {
         biased;
-        heard = signals::interrupt() => heard.map(|()| Outcome::Done).map_err(Trouble::Runtime),
+        heard = signals::interrupt() => heard.map(|()| Outcome::Done).map_err(CommandError::Runtime),
         ended = print_changes(options) => ended,
     }
 }
 
-async fn print_changes(options: &Options) -> Result<Outcome, Trouble> {
+async fn print_changes(options: &Options) -> Result<Outcome, CommandError> {
     let (mut printed, mut last) = (Printed::default(), Vec::new());
     let mut survey = Survey::take(options, options.timeout).await?;
     loop {

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use crate::outcome::Trouble;
+use crate::outcome::CommandError;
 
 /// The name of the file of a plan. The file is deleted with it, unless `is_needed` is set.
 pub(super) struct PlanFile {
@@ -13,10 +13,10 @@ pub(super) struct PlanFile {
 
 impl PlanFile {
     /// Opens or creates the file of `--plan`. A file that exists already is needed.
-    pub(super) fn open(path: &Path) -> Result<(PlanFile, File), Trouble> {
+    pub(super) fn open(path: &Path) -> Result<(PlanFile, File), CommandError> {
         let (path, is_needed) = (path.to_owned(), path.exists());
         if is_needed && !path.is_file() {
-            return Err(Trouble::Usage(
+            return Err(CommandError::Usage(
                 "--plan needs a regular file, or the name of a new one",
             ));
         }
@@ -26,7 +26,7 @@ impl PlanFile {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         match options.open(&path) {
             Ok(file) => Ok((PlanFile { path, is_needed }, file)),
-            Err(source) => Err(Trouble::WriteFile { path, source }),
+            Err(source) => Err(CommandError::WriteFile { path, source }),
         }
     }
 

@@ -4,12 +4,12 @@ use raftkv_client::{ErrorCode, KeySpan, Revision, Revisions};
 use serde_json::{Value, json};
 
 use super::{Changes, Run};
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::in_quotes;
 use crate::output::{self, Format, advice, spans};
 
 impl Run<'_> {
-    pub(super) async fn finish(mut self) -> Result<Outcome, Trouble> {
+    pub(super) async fn finish(mut self) -> Result<Outcome, CommandError> {
         let finished = self.report.finish(&self.fields());
         if self.format != Format::Json {
             self.report_omissions();
@@ -17,10 +17,10 @@ impl Run<'_> {
         }
         self.report_way_back().await;
         match finished {
-            Err(Trouble::Write(error)) if !self.totals.written.is_empty() => {
-                Err(Trouble::WriteAfterChange(error))
+            Err(CommandError::Write(error)) if !self.totals.written.is_empty() => {
+                Err(CommandError::WriteAfterChange(error))
             }
-            Err(trouble) => Err(trouble),
+            Err(error) => Err(error),
             Ok(()) if self.totals.unrestored > 0 => Ok(Outcome::ConditionFailed),
             Ok(()) if self.revisions_without_changes().is_some() => Ok(Outcome::NotFound),
             Ok(()) => Ok(Outcome::Done),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::outcome::{Exit, Trouble};
+use crate::outcome::{CommandError, Exit};
 use crate::output::escape::{InvalidEscape, unescaped};
 
 /// Error in the text of a transaction, with its position. Lines and columns count
@@ -16,10 +16,10 @@ pub(crate) struct SyntaxError {
     pub(crate) message: String,
 }
 
-impl From<SyntaxError> for Trouble {
-    fn from(error: SyntaxError) -> Trouble {
+impl From<SyntaxError> for CommandError {
+    fn from(error: SyntaxError) -> CommandError {
         let (error, exit) = (Box::new(error), Exit::Usage);
-        Trouble::Specific { error, exit }
+        CommandError::Specific { error, exit }
     }
 }
 

@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 use super::changes::{Change, Changes};
 use super::items::Items;
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output;
 use crate::output::escape::escaped;
 use crate::running::signals::Signals;
@@ -17,8 +17,12 @@ use crate::running::{self, Running};
 
 /// Runs the command for one change after the other. A signal is passed on to the command, and ends the watch
 /// when the command has ended.
-pub(super) async fn run(mut watch: Items, line: &[OsString], options: &Options) -> Result<Outcome, Trouble> {
-    let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
+pub(super) async fn run(
+    mut watch: Items,
+    line: &[OsString],
+    options: &Options,
+) -> Result<Outcome, CommandError> {
+    let mut signals = Signals::listen().map_err(CommandError::Runtime)?;
     let (mut changes, mut waiting) = (Changes::default(), Vec::new().into_iter());
     loop {
         let Some(Change { key, revision, value }) = waiting.next() else {
@@ -56,7 +60,7 @@ pub(super) async fn run(mut watch: Items, line: &[OsString], options: &Options) 
 pub(super) async fn wait(
     running: &mut Running,
     signals: &mut Signals,
-) -> Result<Option<ExitStatus>, Trouble> {
+) -> Result<Option<ExitStatus>, CommandError> {
     let mut is_stopping = false;
     loop {
         tokio::select! {

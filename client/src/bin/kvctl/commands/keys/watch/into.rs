@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::directory::Directory;
 use super::{Watch, handler};
 use crate::connection::Options;
-use crate::outcome::{Outcome, Trouble};
+use crate::outcome::{CommandError, Outcome};
 use crate::output::escape::escaped;
 use crate::output::file_names;
 use crate::running::signals::Signals;
@@ -40,7 +40,7 @@ pub(super) async fn run(
     prefix: &[u8],
     path: &Path,
     options: &Options,
-) -> Result<Outcome, Trouble> {
+) -> Result<Outcome, CommandError> {
     file_names::require_folder(prefix)?;
     let mirror = options.client()?.mirror(prefix).await?;
     let view = mirror.current()?;
@@ -60,7 +60,7 @@ pub(super) async fn run(
         directory: directory.map_err(unwritable(path))?,
         revision: view.revision(),
     };
-    let mut signals = Signals::listen().map_err(Trouble::Runtime)?;
+    let mut signals = Signals::listen().map_err(CommandError::Runtime)?;
     run.publish(&view)?;
     drop(view);
     match watch.once {
@@ -71,7 +71,7 @@ pub(super) async fn run(
 
 impl Run<'_> {
     /// Writes a state, and reports the keys that are newly left out. Returns whether the files have changed.
-    fn publish(&mut self, view: &MirrorView) -> Result<bool, Trouble> {
+    fn publish(&mut self, view: &MirrorView) -> Result<bool, CommandError> {
         let reported = self.directory.left_out();
         let records = view.records().iter();
         let values = records.map(|(key, record)| (key.slice(self.prefix.len()..), record.value.clone()));
@@ -91,7 +91,7 @@ impl Run<'_> {
     }
 
     /// Ends `--once`. The command runs only if the directory has all keys.
-    async fn finish(&self, signals: &mut Signals) -> Result<Outcome, Trouble> {
+    async fn finish(&self, signals: &mut Signals) -> Result<Outcome, CommandError> {
         if !self.directory.left_out().is_empty() {
             return Ok(Outcome::ConditionFailed);
         }
@@ -102,7 +102,7 @@ impl Run<'_> {
     }
 
     /// Runs the command for the published state, and for each later one, until a signal comes.
-    async fn follow(&mut self, mut mirror: Mirror, signals: &mut Signals) -> Result<(), Trouble> {
+    async fn follow(&mut self, mut mirror: Mirror, signals: &mut Signals) -> Result<(), CommandError> {
         let mut pause = FIRST_PAUSE;
         while let Some(status) = self.run_command(signals).await? {
             if !status.success() {
@@ -122,13 +122,13 @@ impl Run<'_> {
     }
 
     /// Waits until the files have changed. Dropping the future loses nothing.
-    async fn next_switch(&mut self, mirror: &mut Mirror) -> Result<(), Trouble> {
+    async fn next_switch(&mut self, mirror: &mut Mirror) -> Result<(), CommandError> {
         while !self.publish(&mirror.changed().await?)? {}
         Ok(())
     }
 
     /// Runs the command, if there is one. Returns `None` if a signal has come meanwhile.
-    async fn run_command(&self, signals: &mut Signals) -> Result<Option<ExitStatus>, Trouble> {
+    async fn run_command(&self, signals: &mut Signals) -> Result<Option<ExitStatus>, CommandError> {
         if self.watch.command.is_empty() {
             return Ok(Some(ExitStatus::default()));
         }
@@ -140,8 +140,8 @@ impl Run<'_> {
     }
 }
 
-fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> Trouble {
-    move |source| Trouble::WriteFile {
+fn unwritable(path: &Path) -> impl FnOnce(std::io::Error) -> CommandError {
+    move |source| CommandError::WriteFile {
         path: path.to_owned(),
         source,
     }

@@ -11,7 +11,7 @@ use crate::plot::PlotError;
 use crate::stop::INTERRUPTED;
 
 #[derive(Debug, Error)]
-pub(crate) enum Trouble {
+pub(crate) enum CommandError {
     #[error("{0}")]
     Usage(String),
     #[error("cannot start: {0}; the system is out of file descriptors or memory")]
@@ -48,23 +48,23 @@ pub(crate) enum Trouble {
     Interrupted,
 }
 
-impl Trouble {
+impl CommandError {
     pub(crate) fn exit_code(&self) -> ExitCode {
         match self {
-            Trouble::Usage(_)
-            | Trouble::Refused { .. }
-            | Trouble::Cpu { .. }
-            | Trouble::WriteFile { .. }
-            | Trouble::Tell(_)
-            | Trouble::InMemory { .. } => ExitCode::from(2),
-            Trouble::Plot(_)
-            | Trouble::Runtime(_)
-            | Trouble::Unavailable(_)
-            | Trouble::TooManyFailures { .. }
-            | Trouble::Prepare { .. }
-            | Trouble::NotReady { .. }
-            | Trouble::NoFailOver { .. } => ExitCode::from(3),
-            Trouble::Interrupted => ExitCode::from(INTERRUPTED),
+            CommandError::Usage(_)
+            | CommandError::Refused { .. }
+            | CommandError::Cpu { .. }
+            | CommandError::WriteFile { .. }
+            | CommandError::Tell(_)
+            | CommandError::InMemory { .. } => ExitCode::from(2),
+            CommandError::Plot(_)
+            | CommandError::Runtime(_)
+            | CommandError::Unavailable(_)
+            | CommandError::TooManyFailures { .. }
+            | CommandError::Prepare { .. }
+            | CommandError::NotReady { .. }
+            | CommandError::NoFailOver { .. } => ExitCode::from(3),
+            CommandError::Interrupted => ExitCode::from(INTERRUPTED),
         }
     }
 }
