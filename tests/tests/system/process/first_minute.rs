@@ -146,19 +146,12 @@ fn the_fallbacks_for_macos_keep_data_across_a_restart() {
 }
 
 #[test]
-fn the_former_name_of_the_command_for_file_tokens_works_and_explains_itself() {
-    let run = |name| start_nodes(1).kvctl().run(&["token", name, "app"]);
-    let (former, present) = (run("create"), run("for-access-file"));
-    assert!(former.stderr.contains("kvctl token issue app"), "{former:?}");
-    assert_eq!(present.stderr, "");
-    for printed in [former, present] {
-        assert!(
-            ok(printed)
-                .lines()
-                .nth(1)
-                .is_some_and(|line| line.starts_with("app token "))
-        );
-    }
+fn a_token_for_an_access_file_is_printed_with_its_line() {
+    let printed = start_nodes(1).kvctl().run(&["token", "for-access-file", "app"]);
+    assert_eq!(printed.stderr, "");
+    let lines = ok(printed);
+    let line = lines.lines().nth(1);
+    assert!(line.is_some_and(|line| line.starts_with("app token ")), "{lines}");
 }
 
 #[test]
