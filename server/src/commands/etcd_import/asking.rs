@@ -158,7 +158,7 @@ fn answer_of(greeting: io::Result<Greeting>) -> Answer {
         Ok(Greeting::Status(_)) => Answer::Nothing("it runs raftkv, but has no data yet".to_owned()),
         Ok(Greeting::Importing(bytes)) => match Statement::decode(&bytes) {
             Some(statement) => Answer::Waiting(statement),
-            None => Answer::Nothing("its answer is invalid".to_owned()),
+            None => Answer::Nothing("its answer is invalid, or it needs an upgrade".to_owned()),
         },
         Err(error) if is_http(&error) => Answer::Etcd,
         Err(error) => Answer::Nothing(error.to_string()),

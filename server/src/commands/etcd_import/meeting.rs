@@ -11,9 +11,6 @@
 //! - The source needs a majority in each configuration that may be in force. As in an election of Raft, it then has
 //!   all acknowledged writes, there is no second one, and too few members are left for etcd to commit. The one
 //!   exception is a source that is given up while its voters cannot hear it.
-//!
-//! A node of version 0.3 sends only a [`Report`], and never votes. It imports when it has the reports of all voters
-//! and its own is the highest. So a member lets such nodes read its report only as a vote for one of them.
 
 #[cfg(test)]
 mod search;
@@ -160,7 +157,7 @@ impl View {
     }
 }
 
-/// One time that a member stands. A node of version 0.3 always has the number 0.
+/// One time that a member stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Candidacy {
     member: u64,
@@ -176,7 +173,7 @@ pub(super) struct Ballot {
     vote: Option<Candidacy>,
 }
 
-/// The part of a statement that version 0.3 lacks. The fields, in this order, are its format.
+/// The part of a statement beside its report. The fields, in this order, are its format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Details {
     ballot: Ballot,
@@ -191,45 +188,34 @@ struct Details {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Statement {
     report: Report,
-    /// `None`: the node has version 0.3.
-    details: Option<Details>,
+    details: Details,
 }
 
 impl Statement {
-    /// Version 0.3 reads only the first report, and ignores one of another cluster.
+    /// The first report is padding. Its cluster is wrong on purpose: release 0.3 reads nothing else, and would take it for a vote.
     pub(super) fn encode(&self) -> Vec<u8> {
-        let is_shown = self.vote().is_some_and(|vote| vote.number == 0) || planted("report_always_shown");
-        let cluster = if is_shown {
-            self.report.cluster
-        } else {
-            !self.report.cluster
-        };
-        let first = Report {
-            cluster,
+        let padding = Report {
+            cluster: !self.report.cluster,
             ..self.report
         };
-        postcard::to_allocvec(&(first, self.report, &self.details)).expect("plain data always encodes")
+        postcard::to_allocvec(&(padding, self.report, Some(&self.details)))
+            .expect("plain data always encodes")
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Option<Statement> {
-        let (report, details) = match postcard::take_from_bytes(bytes).ok()? {
-            (report, []) => (report, None),
-            (_, rest) => postcard::from_bytes(rest).ok()?,
-        };
-        Some(Statement { report, details })
+        let (_, report, details): (Report, Report, Option<Details>) = postcard::from_bytes(bytes).ok()?;
+        Some(Statement {
+            report,
+            details: details?,
+        })
     }
 
     fn vote(&self) -> Option<Candidacy> {
-        let member = self.report.member;
-        self.details
-            .as_ref()
-            .map_or(Some(Candidacy { member, number: 0 }), |details| {
-                details.ballot.vote
-            })
+        self.details.ballot.vote
     }
 
     fn hash(&self) -> Option<u64> {
-        self.details.as_ref()?.hash
+        self.details.hash
     }
 }
 
@@ -287,14 +273,21 @@ pub(super) enum Doubt {
 struct Round(BTreeMap<u64, Statement>);
 
 impl Round {
+    /// The member with the newest log among the voters whose data is not in doubt.
+    fn best(&self) -> Option<u64> {
+        let fit = self.0.values().filter(|statement| {
+            statement.details.is_voter && statement.hash().is_some() && self.doubt(statement).is_none()
+        });
+        let best = fit.max_by_key(|statement| statement.report.rank());
+        best.map(|statement| statement.report.member)
+    }
+
     fn doubt(&self, subject: &Statement) -> Option<Doubt> {
         let Report { member, position, .. } = subject.report;
         // A member with an older log can have an alarm that has ended.
         let is_marked = |id: u64| {
-            let newer = self.0.values().filter(|other| other.report.position >= position);
-            newer
-                .filter_map(|other| other.details.as_ref())
-                .any(|details| details.corrupt.contains(&id))
+            let mut newer = self.0.values().filter(|other| other.report.position >= position);
+            newer.any(|other| other.details.corrupt.contains(&id))
         };
         if is_marked(member) && !planted("alarm_ignored") {
             return Some(Doubt::Corrupt);
@@ -363,13 +356,13 @@ impl Meeting {
         } = &self.view;
         Statement {
             report: *own,
-            details: Some(Details {
+            details: Details {
                 ballot: self.ballot,
                 hash: self.hash,
                 is_voter: self.view.is_voter(own.member),
                 corrupt: corrupt.clone(),
                 members: members.iter().filter(|member| member.id != 0).cloned().collect(),
-            }),
+            },
         }
     }
 
@@ -413,9 +406,8 @@ impl Meeting {
                     }
                 }
                 Answer::Waiting(statement) => {
-                    let members = statement.details.iter().flat_map(|details| &details.members);
                     if statement.report.position > own.position && !planted("members_not_learned") {
-                        self.known.extend(members.cloned());
+                        self.known.extend(statement.details.members.iter().cloned());
                     }
                     round
                         .0
@@ -436,7 +428,7 @@ impl Meeting {
             .iter()
             .filter_map(|(id, statement)| Some((*id, round.doubt(statement)?)));
         self.doubts = doubts.collect();
-        let best = self.best(&round);
+        let best = round.best();
         let is_complete = self.view.awaited().all(|member| round.0.contains_key(&member.id));
         self.vote(&round, best, is_complete);
         let absent = self
@@ -474,26 +466,6 @@ impl Meeting {
         there().next().is_some() && there().all(|member| self.view.is_lost(member) || self.is_lost(member.id))
     }
 
-    fn best(&self, round: &Round) -> Option<u64> {
-        // A node of version 0.3 imports only under this condition, and a vote for it cannot be taken back.
-        let leads_all = |report: &Report| {
-            let is_led = |id| {
-                round
-                    .0
-                    .get(id)
-                    .is_some_and(|other| other.report.rank() <= report.rank())
-            };
-            self.view.is_voter(report.member) && self.view.voters().iter().all(is_led)
-        };
-        let fit = round.0.values().filter(|statement| match &statement.details {
-            _ if round.doubt(statement).is_some() => false,
-            Some(details) => details.is_voter && details.hash.is_some(),
-            None => leads_all(&statement.report),
-        });
-        let best = fit.max_by_key(|statement| statement.report.rank());
-        best.map(|statement| statement.report.member)
-    }
-
     fn vote(&mut self, round: &Round, best: Option<u64>, is_complete: bool) {
         let own = self.view.own;
         let has_ended = |vote: Candidacy| match round.0.get(&vote.member) {
@@ -518,7 +490,6 @@ impl Meeting {
             other
                 .vote()
                 .is_some_and(|vote| vote.member == member && member != own.member)
-                && (other.details.is_some() || best == Some(member))
                 && (position >= own.position || planted("vote_for_older_log"))
         };
         let candidate = round
@@ -539,11 +510,7 @@ impl Meeting {
         let covered = |id: u64| round.0.get(&id).filter(is_covered);
         let has_voted =
             |id| id == own.member || covered(id).is_some_and(|other| other.vote() == Some(candidacy));
-        // Nodes of version 0.3 count only if all other voters agree, because they would count for any candidate.
-        let agrees = |id: &u64| has_voted(*id) || covered(*id).is_some_and(|other| other.details.is_none());
         let mut configurations = self.view.configurations.iter();
-        planted("no_votes_needed")
-            || configurations
-                .all(|voters| self.view.is_enough(voters, has_voted) || voters.iter().all(agrees))
+        planted("no_votes_needed") || configurations.all(|voters| self.view.is_enough(voters, has_voted))
     }
 }

@@ -29,14 +29,11 @@ fn meeting(member: u64, hash: u64, corrupt: &[u64]) -> Meeting {
     Meeting::new(view, Some(hash), Ballot::default())
 }
 
-/// Runs some rounds, with these further statements. Returns the last step of each member.
-fn steps(meetings: &mut [Meeting], others: &[Statement]) -> Vec<Step> {
+/// Runs some rounds. Returns the last step of each member.
+fn steps(meetings: &mut [Meeting]) -> Vec<Step> {
     let mut steps = Vec::new();
     for _ in 0..3 {
-        let statements = meetings
-            .iter()
-            .map(Meeting::statement)
-            .chain(others.iter().cloned());
+        let statements = meetings.iter().map(Meeting::statement);
         let answers: Vec<_> = statements
             .map(|statement| ("host:1".into(), Answer::Waiting(statement)))
             .collect();
@@ -48,28 +45,22 @@ fn steps(meetings: &mut [Meeting], others: &[Statement]) -> Vec<Step> {
     steps
 }
 
-/// The cluster that a node of version 0.3 reads in a statement.
-fn shown_cluster(meeting: &Meeting) -> u64 {
-    postcard::from_bytes::<Report>(&meeting.statement().encode())
-        .unwrap()
-        .cluster
-}
-
 #[test]
 fn the_bytes_of_statements_and_ballots_never_change() {
-    let older = Statement::decode(&[7, 1, 2, 9]).unwrap();
-    assert_eq!((older.report, older.details), (report(1), None));
+    // Release 0.3 sends only a report.
+    assert_eq!(Statement::decode(&[7, 1, 2, 9]), None);
 
     let mut meeting = meeting(1, 5, &[3]);
     meeting.view.members.truncate(1);
     meeting.ballot = Ballot {
         candidacies: 4,
-        vote: Some(Candidacy { member: 2, number: 0 }),
+        vote: Some(Candidacy { member: 2, number: 6 }),
     };
-    let ballot = [4, 1, 2, 0];
+    let ballot = [4, 1, 2, 6];
     assert_eq!(postcard::to_allocvec(&meeting.ballot).unwrap(), ballot);
     let bytes = [
-        &[7, 1, 2, 9, 7, 1, 2, 9, 1][..],
+        &b"\xf8\xff\xff\xff\xff\xff\xff\xff\xff\x01"[..],
+        &[1, 2, 9, 7, 1, 2, 9, 1],
         &ballot,
         &[1, 5, 1, 1, 3],
         b"\x01\x01\x02m1\x01\x0dhttp://host:1\x01",
@@ -84,45 +75,27 @@ fn the_bytes_of_statements_and_ballots_never_change() {
 }
 
 #[test]
-fn a_node_of_an_older_version_gets_the_reports_unless_it_is_corrupt() {
-    let older = [Statement {
-        report: report(1),
-        details: None,
-    }];
-    let mut healthy = [meeting(2, 5, &[]), meeting(3, 5, &[])];
-    assert_eq!(
-        steps(&mut healthy, &older),
-        vec![Step::Wait(Obstacle::Votes(1)); 2]
-    );
-    assert_eq!(healthy.each_ref().map(shown_cluster), [7, 7]);
-
-    let mut alarmed = [meeting(2, 5, &[1]), meeting(3, 5, &[1])];
-    assert_eq!(steps(&mut alarmed, &older)[0], Step::Import);
-    assert_eq!(alarmed.each_ref().map(shown_cluster), [!7, !7]);
-}
-
-#[test]
 fn different_data_needs_a_majority_or_the_operator() {
     let mut outvoted = [meeting(1, 6, &[]), meeting(2, 5, &[]), meeting(3, 5, &[])];
-    assert_eq!(steps(&mut outvoted, &[])[1], Step::Import);
+    assert_eq!(steps(&mut outvoted)[1], Step::Import);
     assert_eq!(outvoted[1].doubts(), [(1, Doubt::Differs(6))]);
 
     let mut tied = [meeting(1, 6, &[]), meeting(2, 5, &[]), meeting(3, 4, &[])];
-    assert_eq!(steps(&mut tied, &[]), vec![Step::Wait(Obstacle::NoSource); 3]);
+    assert_eq!(steps(&mut tied), vec![Step::Wait(Obstacle::NoSource); 3]);
 }
 
 #[test]
 fn after_an_alarm_without_a_name_the_source_needs_a_witness() {
     let mut meetings = [meeting(1, 6, &[0]), meeting(2, 5, &[0]), meeting(3, 5, &[0])];
     meetings[0].view.own.position.index += 1;
-    assert_eq!(steps(&mut meetings, &[])[1], Step::Import);
+    assert_eq!(steps(&mut meetings)[1], Step::Import);
     assert_eq!(meetings[1].doubts(), [(1, Doubt::Unconfirmed)]);
 }
 
 #[test]
 fn a_running_etcd_stops_even_an_elected_member() {
     let mut meetings = [meeting(1, 5, &[]), meeting(2, 5, &[]), meeting(3, 5, &[])];
-    assert_eq!(steps(&mut meetings, &[])[0], Step::Import);
+    assert_eq!(steps(&mut meetings)[0], Step::Import);
     let mut answers: Vec<_> = meetings
         .iter()
         .map(|other| ("host:1".into(), Answer::Waiting(other.statement())))
@@ -137,7 +110,7 @@ fn a_running_etcd_stops_even_an_elected_member() {
 #[test]
 fn nobody_imports_beside_a_source_that_is_given_up_and_answers() {
     let mut meetings = [meeting(1, 5, &[]), meeting(2, 5, &[]), meeting(3, 5, &[])];
-    assert_eq!(steps(&mut meetings, &[])[0], Step::Import);
+    assert_eq!(steps(&mut meetings)[0], Step::Import);
     let [source, others @ ..] = &mut meetings;
     let mut round = |of_source: Answer, time: Duration| {
         let statements = others

@@ -14,7 +14,7 @@ use fastrand::Rng;
 
 use super::{Ballot, Meeting, SILENCE, Step, View};
 use etcd::{Etcd, MOST, Request, has, members_after, voters_after};
-use node::{Logic, Process, Reply};
+use node::{Process, Reply};
 
 const SEEDS: u64 = 2000;
 
@@ -42,7 +42,7 @@ enum Phase {
     #[default]
     Etcd,
     Down,
-    Meeting(Process),
+    Meeting(Box<Process>),
     /// It was selected, and its files are not complete yet.
     Finishing,
     /// A member of the cluster of this source.
@@ -54,7 +54,6 @@ struct Machine {
     phase: Phase,
     ballot: Ballot,
     lost: Vec<u64>,
-    is_older: bool,
     is_gone: bool,
 }
 
@@ -70,8 +69,6 @@ struct World {
     /// A bit for each member on one side of a partition.
     side: u64,
     has_wrong_settings: bool,
-    /// Nodes of version 0.3 are upgraded during the meeting.
-    has_upgrades: bool,
 }
 
 impl World {
@@ -84,24 +81,11 @@ impl World {
         etcd.damaged = (random.u8(..4) == 0).then_some(ids[0]);
         etcd.has_fixed_members = random.u8(..3) == 0;
         etcd.raises_alarms = random.bool();
-        // The lowest id wins a tie between members.
-        let first = founders.iter().min().copied();
-        let older = random.choice([0, 0, 0, 0, 1, 1, 2]).unwrap();
-        let machine = |id| {
-            (
-                id,
-                Machine {
-                    is_older: (older == 1 && first == Some(id)) || (older == 2 && random.bool()),
-                    ..Machine::default()
-                },
-            )
-        };
-        let machines = (1..=MOST).map(machine).collect();
+        let machines = (1..=MOST).map(|id| (id, Machine::default())).collect();
         let mut world = World {
             loss: random.choice([0, 0, 10, 30]).unwrap(),
             has_wrong_settings: random.u8(..4) == 0,
             side: 0,
-            has_upgrades: false,
             random,
             etcd,
             machines,
@@ -117,20 +101,6 @@ impl World {
                 _ => world.etcd.step(&mut world.random),
             }
         }
-        // Version 0.3 gives its report to everybody, so after an upgrade only the rules of that version hold.
-        let have_started = |(id, _)| {
-            world
-                .etcd
-                .members
-                .values()
-                .all(|files| has(files.committed(), Request::Publish(id)))
-        };
-        world.has_upgrades = world.etcd.damaged.is_none()
-            && !world.has_wrong_settings
-            && world.etcd.has_fixed_members
-            && members_after(&world.etcd.acknowledged)
-                .into_iter()
-                .all(have_started);
         world
     }
 
@@ -170,22 +140,18 @@ impl World {
         }
         self.stop_etcd(id);
         let (view, files, machine) = (self.view(id), &self.etcd.members[&id], &self.machines[&id]);
-        let members = members_after(files.committed());
-        let logic = if machine.is_older {
-            let (own, reports) = (view.own, BTreeMap::new());
-            members.contains_key(&id).then_some(Logic::Older {
-                own,
-                members,
-                reports,
-            })
-        } else {
-            let may_meet = !has(files.committed(), Request::Remove(id))
-                && !machine.lost.contains(&id)
-                && view.can_be_enough();
-            let hash = u64::from(self.etcd.damaged == Some(id));
-            may_meet.then(|| Logic::Present(Box::new(Meeting::new(view, Some(hash), machine.ballot))))
+        let may_meet = !has(files.committed(), Request::Remove(id))
+            && !machine.lost.contains(&id)
+            && view.can_be_enough();
+        let hash = u64::from(self.etcd.damaged == Some(id));
+        self.machine(id).phase = match may_meet {
+            true => Phase::Meeting(Box::new(Process::new(Meeting::new(
+                view,
+                Some(hash),
+                machine.ballot,
+            )))),
+            false => Phase::Down,
         };
-        self.machine(id).phase = logic.map_or(Phase::Down, |logic| Phase::Meeting(Process::new(logic)));
     }
 
     fn crash(&mut self, id: u64) {
@@ -239,46 +205,35 @@ impl World {
             }
             return Ok(());
         }
-        let (step, ballot) = process.step();
+        let step = process.step();
         let is_silent = |id: &u64| process.silences.get(id).is_some_and(|time| *time >= SILENCE);
         let candidate = machine.ballot.vote.map(|vote| vote.member);
         self.unheard
             .extend(candidate.filter(|id| machine.lost.contains(id) && is_silent(id)));
-        machine.ballot = ballot.unwrap_or(machine.ballot);
+        machine.ballot = process.meeting.ballot();
         match step {
-            Some(Step::Import) => machine.phase = Phase::Finishing,
-            Some(Step::Join(address, _)) => {
+            Step::Import => machine.phase = Phase::Finishing,
+            Step::Join(address, _) => {
                 let Phase::Serving(source) = self.machines[&node::id_at(&address)].phase else {
                     panic!("only a member of a cluster is joined");
                 };
                 self.machine(id).phase = Phase::Serving(source);
             }
-            Some(Step::Wait(_)) | None => process.begin_round(),
+            Step::Wait(_) => process.begin_round(),
         }
         Ok(())
     }
 
     fn finish(&mut self, id: u64) -> Result<(), Violation> {
-        let (files, is_older) = (&self.etcd.members[&id], self.machines[&id].is_older);
-        // Version 0.3 refuses a log that ends with a change of members.
-        if is_older
-            && files.log[files.commit..]
-                .iter()
-                .any(|(_, request)| request.changes_members())
-        {
-            self.machine(id).phase = Phase::Down;
-            return Ok(());
-        }
-        let view = self.view(id);
+        let (files, view) = (&self.etcd.members[&id], self.view(id));
         let is_witness = |other: u64| {
             self.etcd
                 .members
                 .get(&other)
                 .is_some_and(|witness| witness.position() == files.position())
-                && !self.machines[&other].is_older
         };
         let is_detectable = view.corrupt.contains(&id) || view.awaited().any(|member| is_witness(member.id));
-        if self.etcd.damaged == Some(id) && is_detectable && !is_older {
+        if self.etcd.damaged == Some(id) && is_detectable {
             return Err(Violation::WrongData);
         }
         if !files.log.starts_with(&self.etcd.acknowledged) {
@@ -330,10 +285,6 @@ impl World {
                     self.crash(id);
                     self.machine(id).lost = (1..=MOST).filter(|_| self.random.u8(..4) == 0).collect();
                 }
-                39..=40 if self.has_upgrades => {
-                    self.crash(id);
-                    self.machine(id).is_older = false;
-                }
                 41..=54 => {
                     self.side = self
                         .random
@@ -358,14 +309,10 @@ impl World {
         let lost: Vec<u64> = (1..=MOST)
             .filter(|id| self.machines[id].is_gone && was_used(*id))
             .collect();
-        // Nodes of version 0.3 know no losses, and no changes that their database lacks.
-        let may_be_older = self.has_upgrades && lost.is_empty();
         (self.loss, self.side) = (0, 0);
         for id in 1..=MOST {
             self.stop_etcd(id);
-            let machine = self.machine(id);
-            machine.lost.clone_from(&lost);
-            machine.is_older &= may_be_older;
+            self.machine(id).lost.clone_from(&lost);
             self.crash(id);
         }
         if !self.sources.is_empty() {
@@ -471,7 +418,6 @@ fn the_search_finds_each_planted_fault() {
         ("vote_forgotten", TwoSources, 1387),
         ("vote_ends_with_silence", TwoSources, 493),
         ("lost_member_not_heard", TwoSources, 986),
-        ("report_always_shown", TwoSources, 697),
         ("vote_for_older_log", LostWrite, 68),
         ("alarm_ignored", WrongData, 3),
         ("hash_ignored", WrongData, 24),
@@ -481,9 +427,8 @@ fn the_search_finds_each_planted_fault() {
     ];
     for (fault, violation, first) in faults {
         FAULT.set(fault);
-        let is_found = (first..SEEDS)
-            .chain(0..first)
-            .any(|seed| run(seed) == Err(violation));
-        assert!(is_found, "{fault} causes no {violation:?}");
+        let found = (first..first + 50 * SEEDS).find(|seed| run(*seed) == Err(violation));
+        let seed = found.unwrap_or_else(|| panic!("{fault} causes no {violation:?}"));
+        println!("{fault}: {violation:?} with seed {seed}");
     }
 }

@@ -1,11 +1,11 @@
-//! The process of raftkv on a member: the real [`Meeting`], or a model of the meeting of version 0.3.
+//! The process of raftkv on a member: the real [`Meeting`], and its rounds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftkv_protocol::Address;
 
-use super::super::{Answer, Ballot, Meeting, Peer, Report, Step, View};
+use super::super::{Answer, Meeting, Peer, Report, Statement, Step, View};
 use super::etcd::{Member, Request, has, members_after, voters_after};
 
 const CLUSTER: u64 = 7;
@@ -70,21 +70,10 @@ pub(super) enum Reply {
     Nothing,
 }
 
-#[derive(Debug)]
-pub(super) enum Logic {
-    Present(Box<Meeting>),
-    /// It keeps each report that it has read.
-    Older {
-        own: Report,
-        members: BTreeMap<u64, bool>,
-        reports: BTreeMap<u64, Report>,
-    },
-}
-
 /// A process in the meeting.
 #[derive(Debug)]
 pub(super) struct Process {
-    pub(super) logic: Logic,
+    pub(super) meeting: Meeting,
     /// The bytes that its listener sends.
     pub(super) statement: Vec<u8>,
     pub(super) unasked: Vec<u64>,
@@ -94,9 +83,9 @@ pub(super) struct Process {
 }
 
 impl Process {
-    pub(super) fn new(logic: Logic) -> Process {
+    pub(super) fn new(meeting: Meeting) -> Process {
         let mut process = Process {
-            logic,
+            meeting,
             statement: Vec::new(),
             unasked: Vec::new(),
             replies: Vec::new(),
@@ -107,20 +96,12 @@ impl Process {
     }
 
     pub(super) fn begin_round(&mut self) {
-        (self.statement, self.unasked) = match &self.logic {
-            Logic::Present(meeting) => (
-                meeting.statement().encode(),
-                meeting.addresses().iter().map(id_at).collect(),
-            ),
-            Logic::Older { own, members, .. } => (
-                postcard::to_allocvec(own).unwrap(),
-                members.keys().copied().filter(|id| *id != own.member).collect(),
-            ),
-        };
+        self.statement = self.meeting.statement().encode();
+        self.unasked = self.meeting.addresses().iter().map(id_at).collect();
     }
 
-    /// Ends a round. Also returns the ballot to store.
-    pub(super) fn step(&mut self) -> (Option<Step>, Option<Ballot>) {
+    /// Ends a round.
+    pub(super) fn step(&mut self) -> Step {
         let replies = std::mem::take(&mut self.replies);
         for (id, reply) in &replies {
             let silence = self.silences.entry(*id).or_default();
@@ -129,45 +110,17 @@ impl Process {
                 Reply::Etcd | Reply::Nothing => *silence + ROUND,
             };
         }
-        let revision = raftkv_protocol::Revision(1);
-        match &mut self.logic {
-            Logic::Present(meeting) => {
-                let answer = |(id, reply)| {
-                    let answer = match reply {
-                        Reply::Cluster => Answer::Cluster(revision),
-                        Reply::Waiting(bytes) => {
-                            Answer::Waiting(super::super::Statement::decode(&bytes).unwrap())
-                        }
-                        Reply::Etcd => Answer::Etcd,
-                        Reply::Nothing => Answer::Nothing(String::new()),
-                    };
-                    (address(id), answer)
-                };
-                meeting.waited(ROUND);
-                let step = meeting.step(&Vec::from_iter(replies.into_iter().map(answer)));
-                (Some(step), Some(meeting.ballot()))
-            }
-            Logic::Older {
-                own,
-                members,
-                reports,
-            } => {
-                for (id, reply) in replies {
-                    match reply {
-                        Reply::Cluster => return (Some(Step::Join(address(id), revision)), None),
-                        Reply::Waiting(bytes) => {
-                            let report: Report = postcard::from_bytes(&bytes).unwrap();
-                            reports.extend((report.cluster == CLUSTER).then_some((id, report)));
-                        }
-                        Reply::Etcd | Reply::Nothing => {}
-                    }
-                }
-                let goes_first = members.iter().all(|(id, votes)| match *id == own.member {
-                    true => *votes,
-                    false => !votes || reports.get(id).is_some_and(|other| other.rank() < own.rank()),
-                });
-                (goes_first.then_some(Step::Import), None)
-            }
-        }
+        let answer = |(id, reply)| {
+            let answer = match reply {
+                Reply::Cluster => Answer::Cluster(raftkv_protocol::Revision(1)),
+                Reply::Waiting(bytes) => Answer::Waiting(Statement::decode(&bytes).unwrap()),
+                Reply::Etcd => Answer::Etcd,
+                Reply::Nothing => Answer::Nothing(String::new()),
+            };
+            (address(id), answer)
+        };
+        self.meeting.waited(ROUND);
+        self.meeting
+            .step(&Vec::from_iter(replies.into_iter().map(answer)))
     }
 }
