@@ -3,8 +3,8 @@
 //! A token has the time of its login, and each node applies its own [`Periods`]. As in etcd, a use restarts the idle
 //! time only at the node that sees it.
 //!
-//! A member without periods, such as one of version 0.3, accepts only tokens without a time. While one answers, all
-//! nodes issue and accept those. That admits nobody whom this member would refuse.
+//! A member without periods accepts only tokens without a time. While one answers, as during a rolling change of the
+//! settings, all nodes issue and accept those. That admits nobody whom this member would refuse.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;

@@ -3,11 +3,10 @@
 //! The signature covers the user's name and the auth revision of the password, under the replicated key. So no
 //! node stores these tokens, and they end with a new password, with the user, and with the key.
 //!
-//! The time is that of the login, or 0 in a token that cannot expire. Version 0.3 knows only those. It finds the
-//! signature of any other wrong, so its client logs in again.
+//! The time is that of the login, or 0 in a token that cannot expire.
 //!
 //! The tokens of a [brief login](super::brief_login) have their [`Kind`] after the signature, which covers it too.
-//! Versions up to 0.8 cannot parse them, and so never accept one after its end.
+//! Release 0.8 cannot parse them, and so never accepts one after its end.
 
 use std::num::NonZeroU32;
 

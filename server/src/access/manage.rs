@@ -4,7 +4,7 @@ mod own_password;
 
 use std::time::SystemTime;
 
-use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest, Holdings};
+use raftkv_protocol::internal::Holdings;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, AuthRequest, AuthStatus, CheckedCommand, ErrorCode, Failure,
     Header, Identity, KeySpan, Limits, LoginMethod, MAX_PASSWORD_BYTES, Password, Permission, Request, Role,
@@ -68,9 +68,7 @@ impl Login {
                     AuthRequest::ChangePassword { current, new } => {
                         login.change_own_password(node, header, &current, new).await
                     }
-                    request if ExtensionRequest::of(&request).is_some() => {
-                        login.ask_node(node, request).await
-                    }
+                    AuthRequest::Holdings(_) => login.ask_node(node, request).await,
                     request if request.is_change() => login.change(node, header, request).await,
                     request => Ok((header, login.query(users.applied().state(), request)?)),
                 };
@@ -156,15 +154,14 @@ impl Login {
         })
     }
 
-    /// Passes the extension request of an administrator to the replica.
+    /// Passes the question of an administrator about holdings to the replica.
     async fn ask_node(&self, node: &impl NodeAccess, request: AuthRequest) -> Served {
         self.check_administrator()?;
         let response = node.call(Request::Auth(Box::new(request)).into()).await?;
-        let Answer::Auth(answer) = response.outcome? else {
+        let Answer::Auth(mut answer) = response.outcome? else {
             return Err(unknown());
         };
-        let mut answer = ExtensionAnswer::of(answer).map_err(|_| unknown())?;
-        if let (ExtensionAnswer::Holdings(holdings), Some(file)) = (&mut answer, &self.credentials().rules) {
+        if let (AuthAnswer::Holdings(holdings), Some(file)) = (&mut *answer, &self.credentials().rules) {
             let rows: Vec<_> = match holdings {
                 Holdings::Totals(rows) => rows.iter_mut().collect(),
                 Holdings::Occupied(rows) => rows.iter_mut().map(|(row, _)| row).collect(),
@@ -178,7 +175,7 @@ impl Login {
                     .map(str::to_owned);
             }
         }
-        Ok((response.header, answer.into()))
+        Ok((response.header, *answer))
     }
 
     async fn change(&self, node: &impl NodeAccess, header: Header, request: AuthRequest) -> Served {

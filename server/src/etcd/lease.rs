@@ -7,11 +7,10 @@ use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{
-    Answer, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES,
-    MAX_TTL_MS, Owner, Request, key_after,
+    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery,
+    LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS, Owner, Request, key_after,
 };
 
 pub(super) use self::keep_alive::keep_alive;
@@ -214,12 +213,12 @@ pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesRespo
 /// Removes the leases without keys that are not those of the user. Only their ids protect them.
 async fn hide_foreign(session: &Session, page: &mut Vec<LeaseState>) -> Result<()> {
     let question = HoldingsQuestion::HoldersOf(page.iter().map(|lease| lease.id).collect());
-    let request = Request::Auth(Box::new(ExtensionRequest::Holdings(question).into()));
+    let request = Request::Auth(Box::new(AuthRequest::Holdings(question)));
     let (_, answer) = session.service.ask(request).await?;
     let Answer::Auth(auth) = &answer else {
         return Err(errors::unexpected(&answer));
     };
-    let Ok(ExtensionAnswer::Holdings(Holdings::Holders(holders))) = ExtensionAnswer::of(auth.clone()) else {
+    let AuthAnswer::Holdings(Holdings::Holders(holders)) = &**auth else {
         return Err(errors::unexpected(&answer));
     };
     let mut holders = holders.iter();

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
-use raftkv_protocol::internal::Message;
 use raftkv_protocol::{ListedMember, MemberId, NodeId, PeerMessage, RaftBody};
 
 use super::Durations;
@@ -35,8 +34,8 @@ impl PeerTraffic {
     }
 
     /// Counts a message that was passed to a connection.
-    pub(crate) fn sent(&mut self, message: &Message, bytes: usize, now: impl FnOnce() -> Instant) {
-        let Message::Peer(PeerMessage::Raft(message)) = message else {
+    pub(crate) fn sent(&mut self, message: &PeerMessage, bytes: usize, now: impl FnOnce() -> Instant) {
+        let PeerMessage::Raft(message) = message else {
             return;
         };
         let Some(counts) = self.of(message.to) else { return };
@@ -52,8 +51,8 @@ impl PeerTraffic {
     }
 
     /// Counts a message for a node that refused the last attempt to connect.
-    pub(crate) fn failed(&mut self, message: &Message) {
-        if let Message::Peer(PeerMessage::Raft(message)) = message
+    pub(crate) fn failed(&mut self, message: &PeerMessage) {
+        if let PeerMessage::Raft(message) = message
             && let Some(counts) = self.of(message.to)
         {
             counts.failures += 1;
@@ -61,8 +60,8 @@ impl PeerTraffic {
     }
 
     /// Counts a message that has arrived.
-    pub(crate) fn received(&mut self, message: &Message, bytes: usize, now: impl FnOnce() -> Instant) {
-        let Message::Peer(PeerMessage::Raft(message)) = message else {
+    pub(crate) fn received(&mut self, message: &PeerMessage, bytes: usize, now: impl FnOnce() -> Instant) {
+        let PeerMessage::Raft(message) = message else {
             return;
         };
         let Some(counts) = self.of(message.from) else {
@@ -154,14 +153,14 @@ mod tests {
         let (mut traffic, start, peer) = (PeerTraffic::default(), Instant::now(), NodeId(2));
         let message = |body| {
             let (cluster, group) = (ClusterId(1), GroupId(0));
-            Message::Peer(PeerMessage::Raft(RaftMessage {
+            PeerMessage::Raft(RaftMessage {
                 cluster,
                 group,
                 from: peer,
                 to: peer,
                 term: 1,
                 body,
-            }))
+            })
         };
         // Heartbeats leave each 50 ms, and answers take 120 ms. That to round 4 is lost.
         for ms in (0..500).step_by(10) {

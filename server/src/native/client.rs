@@ -26,7 +26,7 @@ use crate::transport::handshake::Incoming;
 use crate::transport::{Slot, liveness};
 
 /// Time for which a connection that was sent away still reads and refuses requests. A write that is on its way would
-/// otherwise have an unknown outcome. Clients of release 0.6 avoid the node for twice as long.
+/// otherwise have an unknown outcome.
 const LAST_REQUESTS: Duration = Duration::from_millis(250);
 
 type Answers = mpsc::UnboundedReceiver<(RequestId, Response)>;

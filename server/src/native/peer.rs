@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use raftkv_protocol::internal::{Message, NodeMessage};
-use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerMessage};
+use raftkv_protocol::internal::NodeMessage;
+use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerMessage, decode_peer};
 use raftkv_tls::Stream;
 use raftkv_tls::internal::Detached;
 use tokio::sync::mpsc;
@@ -103,11 +103,12 @@ async fn serve_candidate(
             Standing::Client => return Err(io::ErrorKind::PermissionDenied.into()),
         }
         while let Some(frame) = incoming.next_frame()? {
-            if let Message::Peer(message) = Message::decode(frame)
-                .map_err(handshake::invalid)?
-                .without_account()
-                && tls.known().is_open_to_candidates(&subject, &message)
-            {
+            let message = match decode_peer(frame).map_err(handshake::invalid)? {
+                // Only a known node may give an account of its files.
+                PeerMessage::Node(NodeMessage::Statement(statement)) => statement.occasion.into(),
+                other => other,
+            };
+            if tls.known().is_open_to_candidates(&subject, &message) {
                 shared.local_events.push(Input::Peer(message));
             } else {
                 inquire(&shared.context, &subject);
@@ -128,7 +129,7 @@ async fn read_messages(
     loop {
         while let Some(frame) = incoming.next_frame()? {
             let bytes = frame.len();
-            let message = Message::decode(frame).map_err(handshake::invalid)?;
+            let message = decode_peer(frame).map_err(handshake::invalid)?;
             shared
                 .peers
                 .traffic()
@@ -140,7 +141,7 @@ async fn read_messages(
                 // attempt.
                 shared.peers.nudge(address);
             }
-            shared.local_events.push(message);
+            shared.local_events.push(Input::Peer(message));
         }
         if incoming.buffer.fill(stream).await? == Read::End {
             return Ok(());
@@ -149,16 +150,12 @@ async fn read_messages(
 }
 
 /// Identity and address of the sender, if the message contains them.
-fn speaker(message: &Message) -> Option<(NodeId, &Address)> {
-    let message = match message {
-        Message::Peer(message) => message,
-        Message::Node(NodeMessage::Restored { introduction, .. }) => {
-            return Some((introduction.identity, &introduction.address));
-        }
-        Message::Node(NodeMessage::Statement(statement)) => return Some(statement.occasion.speaker()),
-        Message::Node(_) => return None,
-    };
+fn speaker(message: &PeerMessage) -> Option<(NodeId, &Address)> {
     match message {
+        PeerMessage::Node(NodeMessage::Restored { introduction, .. }) => {
+            Some((introduction.identity, &introduction.address))
+        }
+        PeerMessage::Node(NodeMessage::Statement(statement)) => Some(statement.occasion.speaker()),
         PeerMessage::Introduce(introduction) => Some((introduction.identity, &introduction.address)),
         PeerMessage::Membership(MembershipMessage::JoinRequest(join_request))
             if join_request.way == JoinRequestPath::Direct =>
@@ -171,6 +168,9 @@ fn speaker(message: &Message) -> Option<(NodeId, &Address)> {
         PeerMessage::Membership(MembershipMessage::Present(presence)) => {
             Some((presence.identity, &presence.address))
         }
-        PeerMessage::Membership(_) | PeerMessage::Raft(_) | PeerMessage::Bootstrap(_) => None,
+        PeerMessage::Node(_)
+        | PeerMessage::Membership(_)
+        | PeerMessage::Raft(_)
+        | PeerMessage::Bootstrap(_) => None,
     }
 }

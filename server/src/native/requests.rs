@@ -6,7 +6,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::internal::peek_request;
-use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
     MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request,
@@ -241,10 +240,7 @@ impl<'a> Reader<'a> {
             let _ = login.use_token();
         }
         let admitted = match (request.request, login.as_deref()) {
-            (Ok(Request::Auth(auth)), login)
-                if login.is_some()
-                    || matches!(ExtensionRequest::of(&auth), Some(ExtensionRequest::Top(_))) =>
-            {
+            (Ok(Request::Auth(auth)), login) if login.is_some() || matches!(*auth, AuthRequest::Top(_)) => {
                 self.manage(login.cloned(), id, *auth, timeout);
                 return true;
             }
@@ -347,15 +343,15 @@ async fn managed(
     request: AuthRequest,
     timeout: Duration,
 ) -> Result<(Header, AuthAnswer), Failure> {
-    match (ExtensionRequest::of(&request), login) {
-        (Some(ExtensionRequest::Top(grouping)), login) => {
+    match (request, login) {
+        (AuthRequest::Top(grouping), login) => {
             let guard = login
                 .map(|login| Admitted::administrator(login.grants()))
                 .transpose()?;
             let (header, top) = node.top(grouping, guard, LONGEST_TIMEOUT).await?;
-            Ok((header, ExtensionAnswer::Top(Box::new(top)).into()))
+            Ok((header, AuthAnswer::Top(Box::new(top))))
         }
-        (_, Some(login)) => {
+        (request, Some(login)) => {
             if matches!(request, AuthRequest::Change(AuthCommand::Disable))
                 && let Some(error) = node.state().objection_to_disabling(&login).await
             {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::{Failure, Request, Response, Sender};
+use raftkv_protocol::{Failure, Request, Response};
 use raftkv_raft::Time;
 
 use super::occupancy::Occupancy;
@@ -96,15 +96,9 @@ impl Inbox {
             .users
             .load
             .arriving(Traced::new(&asked.client, asked.hop, &request));
-        if let Request::Write(command) = &mut request {
-            command.set_sender(match (asked.hop, command.sender()) {
-                (Hop::First, _) => asked.client.sender(),
-                // Nodes of 0.3 name at most the user.
-                (Hop::Last, Sender(0)) => {
-                    Client::new(command.author().map(|author| author.name().into()), None).sender()
-                }
-                (Hop::Last, sender) => sender,
-            });
+        // A forwarded write names its sender already.
+        if let (Request::Write(command), Hop::First) = (&mut request, asked.hop) {
+            command.set_sender(asked.client.sender());
         }
         let size_bytes = size_bytes(&request);
         let asking = Asking {

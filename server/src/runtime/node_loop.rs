@@ -18,7 +18,6 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raftkv_protocol::internal::Message;
 use raftkv_protocol::{Header, Response};
 use raftkv_raft::Time;
 use tokio::time::Sleep;
@@ -324,7 +323,7 @@ impl NodeLoop {
 
     fn carry_out(&mut self, output: Output) -> Result<(), ServerError> {
         match output {
-            Output::Send { to, message } => self.peers.send(&to, Message::Peer(message)),
+            Output::Send { to, message } => self.peers.send(&to, message),
             Output::Write(write) => self.log.write(write),
             Output::Fetch(fetch) => self.log.fetch(fetch),
             Output::CreateLog {
@@ -362,7 +361,6 @@ impl NodeLoop {
                 self.log
                     .record(move |disk| fence::store(disk, &verdict).map(|()| stored.begin()))?;
             }
-            Output::SendNode { to, message } => self.peers.send(&to, Message::Node(message)),
             Output::Probe { member, address } => self.probes.start(self.context.clone(), member, address),
             Output::LogWarning(line) => tracing::warn!("{line}"),
             Output::Restart(restart) => self.leave(restart),
@@ -393,7 +391,7 @@ impl NodeLoop {
             Output::CutLog { keep_from } => self.log.cut(keep_from),
             Output::SendBulk { to, message } => {
                 self.note_sent_part(&message);
-                self.bulk.send(&to, Message::Peer(message));
+                self.bulk.send(&to, message);
             }
             Output::OpenSnapshot(snapshot) => self.snapshots.open(snapshot, self.store.files().clone()),
             Output::ReadPart { snapshot, position } => self.snapshots.read(snapshot, position),

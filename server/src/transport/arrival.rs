@@ -8,7 +8,7 @@
 //! with an empty disk, or a second cluster at a member's address learns of its situation. A connection to a
 //! node with this node's own identity carries only those from which a copy and its original learn of each other.
 
-use raftkv_protocol::internal::{Message, NodeMessage, Occasion};
+use raftkv_protocol::internal::{NodeMessage, Occasion};
 use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, RejoinMessage};
 use thiserror::Error;
 
@@ -55,17 +55,17 @@ impl Arrival {
     }
 
     /// Notes the receiver of a message. Returns whether to send it: a message for another node is not sent.
-    pub(super) fn admits(&mut self, message: &Message) -> bool {
+    pub(super) fn admits(&mut self, message: &PeerMessage) -> bool {
         if self.is_own_identity {
             return match message {
-                Message::Peer(PeerMessage::Membership(MembershipMessage::Present(_))) => true,
-                Message::Peer(PeerMessage::Membership(MembershipMessage::MembershipStatus(reply))) => {
+                PeerMessage::Membership(MembershipMessage::Present(_)) => true,
+                PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)) => {
                     reply.to == self.reached
                 }
-                Message::Node(NodeMessage::Statement(statement)) => {
+                PeerMessage::Node(NodeMessage::Statement(statement)) => {
                     matches!(statement.occasion, Occasion::Announces(_))
                 }
-                Message::Node(NodeMessage::Original { .. } | NodeMessage::Copy(_)) => true,
+                PeerMessage::Node(NodeMessage::Original { .. } | NodeMessage::Copy(_)) => true,
                 _ => false,
             };
         }
@@ -96,18 +96,14 @@ impl Arrival {
 }
 
 /// The receiver of a message; `None`: it is for any node at the address.
-pub(crate) fn receiver(message: &Message) -> Option<NodeId> {
-    let message = match message {
-        Message::Peer(message) => message,
-        Message::Node(NodeMessage::Rejoin(RejoinMessage::Answer { to, .. })) => return Some(*to),
-        Message::Node(_) => return None,
-    };
+pub(crate) fn receiver(message: &PeerMessage) -> Option<NodeId> {
     match message {
+        PeerMessage::Node(NodeMessage::Rejoin(RejoinMessage::Answer { to, .. })) => Some(*to),
         PeerMessage::Raft(message) => Some(message.to),
         PeerMessage::Bootstrap(bootstrap) => Some(bootstrap.to),
         PeerMessage::Membership(MembershipMessage::Admit(admission)) => Some(admission.to),
         PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)) => Some(reply.to),
-        PeerMessage::Introduce(_) | PeerMessage::Membership(_) => None,
+        PeerMessage::Introduce(_) | PeerMessage::Membership(_) | PeerMessage::Node(_) => None,
     }
 }
 
@@ -124,23 +120,23 @@ mod tests {
         reached: REACHED,
     };
 
-    fn message_for(to: NodeId) -> Message {
-        Message::Peer(PeerMessage::Raft(RaftMessage {
+    fn message_for(to: NodeId) -> PeerMessage {
+        PeerMessage::Raft(RaftMessage {
             cluster: ClusterId(1),
             group: GroupId(0),
             from: NodeId(1),
             to,
             term: 1,
             body: RaftBody::TimeoutNow,
-        }))
+        })
     }
 
-    fn announcement() -> Message {
-        Message::Peer(PeerMessage::Membership(MembershipMessage::Room(RoomReport {
+    fn announcement() -> PeerMessage {
+        PeerMessage::Membership(MembershipMessage::Room(RoomReport {
             cluster: ClusterId(1),
             identity: NodeId(1),
             is_low: false,
-        })))
+        }))
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftkv_protocol::{Address, ConnectionContext, Foreign, FrameError, NodeId, RejectionCode, Speaker};
 use raftkv_tls::names::{FRESH_TIMEOUT, HeldName, NameCache, WhenRemoved};
@@ -12,7 +12,8 @@ use raftkv_tls::{HandshakeError as TlsFailure, RESOLUTION_TIMEOUT, Stream};
 use tokio::net::TcpStream;
 
 use super::arrival::Stray;
-use super::handshake::{self, HandshakeError, Incoming};
+use super::handshake::{self, HandshakeError, Incoming, OTHER_RELEASE, REFUSAL_LOG_INTERVAL};
+use super::last_time::LastTime;
 use super::node_context::NodeContext;
 use super::socket;
 use super::tls::Trust;
@@ -21,15 +22,12 @@ use crate::metrics::PeerTraffic;
 /// Limit for the resolver's first answer while clients wait. A later answer is used by the next attempt.
 const URGENT_RESOLUTION_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Interval between log lines about refusals, which repeat every other second.
-const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
-
 /// Opens connections on behalf of one node.
 #[derive(Debug)]
 pub(crate) struct Dialer {
     context: Arc<NodeContext>,
     names: NameCache,
-    last_refusal: RefCell<Option<Instant>>,
+    last_refusal: LastTime,
     /// Counters that all connections to peers share.
     pub(super) traffic: Rc<RefCell<PeerTraffic>>,
 }
@@ -55,7 +53,7 @@ impl Dialer {
         Dialer {
             context,
             names: NameCache::new(WhenRemoved::Keep),
-            last_refusal: RefCell::default(),
+            last_refusal: LastTime::default(),
             traffic: Rc::default(),
         }
     }
@@ -139,6 +137,9 @@ impl Dialer {
     /// only.
     pub(super) fn log_failure(&self, address: &Address, error: &HandshakeError) {
         match error {
+            HandshakeError::Rejected(rejection) if rejection.code == RejectionCode::UnsupportedVersion => {
+                self.warn(address, &rejection.message, OTHER_RELEASE);
+            }
             HandshakeError::Rejected(rejection) if !is_passing(rejection.code) => {
                 self.warn(
                     address,
@@ -176,9 +177,7 @@ impl Dialer {
 
     /// Limits the rate of warnings, because attempts repeat every other second.
     fn warn(&self, address: &Address, reason: &dyn std::fmt::Display, what: &'static str) {
-        let last = &mut *self.last_refusal.borrow_mut();
-        if last.is_none_or(|last| last.elapsed() >= REFUSAL_LOG_INTERVAL) {
-            *last = Some(Instant::now());
+        if self.last_refusal.is_due(REFUSAL_LOG_INTERVAL) {
             tracing::warn!(%address, %reason, "{what}");
         }
     }

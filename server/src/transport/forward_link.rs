@@ -10,8 +10,7 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    AUTHORS, Address, ConnectionContext, FAIR_SHARES, NodeId, Request, RequestId, Sender, decode_response,
-    encode_request,
+    Address, ConnectionContext, NodeId, Request, RequestId, decode_response, encode_request,
 };
 use raftkv_raft::Time;
 use raftkv_tls::{Flushed, Stream};
@@ -143,8 +142,6 @@ struct State {
     unanswered: BTreeMap<RequestId, Token>,
     last_id: u64,
     stream: Option<Rc<Stream>>,
-    /// Protocol features that the leader supports.
-    features: u64,
     is_listed: bool,
     failed: Option<io::Error>,
 }
@@ -177,7 +174,7 @@ impl ForwardLink {
             self.wanted.notify_one();
             return false;
         }
-        state.encode(forward, now);
+        state.encode(&forward, now);
         !std::mem::replace(&mut state.is_listed, true)
     }
 
@@ -231,13 +228,9 @@ impl ForwardLink {
             incoming,
             context,
             trust,
-            features,
             ..
         } = dialled;
-        let late = self
-            .state
-            .borrow_mut()
-            .connect(stream.clone(), features, clock.now());
+        let late = self.state.borrow_mut().connect(stream.clone(), clock.now());
         for token in late {
             self.report(token, ForwardOutcome::NotSent);
         }
@@ -319,17 +312,7 @@ impl ForwardLink {
 }
 
 impl State {
-    fn encode(&mut self, mut forward: Forward, now: Time) {
-        if self.features & AUTHORS == 0
-            && let Request::Write(command) = &mut forward.request
-        {
-            command.set_author(None);
-        }
-        if self.features & FAIR_SHARES == 0
-            && let Request::Write(command) = &mut forward.request
-        {
-            command.set_sender(Sender::default());
-        }
+    fn encode(&mut self, forward: &Forward, now: Time) {
         self.last_id += 1;
         let id = RequestId(self.last_id);
         let left = forward.deadline.since(now).as_millis();
@@ -339,15 +322,14 @@ impl State {
     }
 
     /// Sends the waiting requests on the new connection, except those that have timed out, which it returns.
-    fn connect(&mut self, stream: Rc<Stream>, features: u64, now: Time) -> Vec<Token> {
+    fn connect(&mut self, stream: Rc<Stream>, now: Time) -> Vec<Token> {
         (self.stream, self.is_wanted) = (Some(stream), false);
-        self.features = features;
         let mut late = Vec::new();
         for forward in std::mem::take(&mut self.waiting) {
             if forward.deadline <= now {
                 late.push(forward.token);
             } else {
-                self.encode(forward, now);
+                self.encode(&forward, now);
             }
         }
         late

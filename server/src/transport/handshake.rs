@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
@@ -27,6 +28,12 @@ const FRAME_SLACK_BYTES: usize = 4 << 10;
 
 /// The refusal of [`refuse_while_importing`].
 pub(super) const IMPORTING: RejectionCode = RejectionCode::Other(8);
+
+/// Interval between log lines about refusals, which repeat every other second.
+pub(super) const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The warning about a node whose release is too old or too new. The reason of the refusal has the advice.
+pub(super) const OTHER_RELEASE: &str = "another node runs a release that does not work with this one";
 
 /// Failures of a handshake.
 #[derive(Debug, Error)]
@@ -135,7 +142,9 @@ pub(crate) async fn receive(
             &listener(context, availability, proof(context, stream, hello.speaker)),
         )
     };
-    let outcome = negotiated(Open::Few);
+    let outcome = negotiated(Open::Few).inspect_err(|rejection| {
+        warn_of_release(context, stream, hello.speaker, rejection);
+    });
     let outcome = match &login {
         Err(undecided) if undecided.code == RejectionCode::ShuttingDown => Err(undecided.clone()),
         _ => outcome.and_then(|welcome| login.clone().map(|_| welcome)),
@@ -162,6 +171,17 @@ pub(crate) async fn receive(
         Speaker::Peer => Speaks::Peer(peer.ok_or(HandshakeError::Anonymous)?),
     };
     Ok((speaks, incoming))
+}
+
+/// Logs that a node was refused for its release. Its operator is more likely to read the log of the upgraded node.
+fn warn_of_release(context: &NodeContext, stream: &Stream, speaker: Speaker, rejection: &Rejection) {
+    if speaker != Speaker::Client
+        && rejection.code == RejectionCode::UnsupportedVersion
+        && context.release_warning.is_due(REFUSAL_LOG_INTERVAL)
+    {
+        let from = stream.peer_address().map(tracing::field::display);
+        tracing::warn!(from, reason = %rejection.message, "{OTHER_RELEASE}");
+    }
 }
 
 /// Identifies a client. A token that is checked here leaves the hello; `negotiate` refuses the others.
@@ -244,7 +264,7 @@ fn listener(context: &NodeContext, availability: Availability, proof: Proof) -> 
 /// Handshake of the connecting side: sends the hello and reads the reply.
 ///
 /// # Errors
-/// When the listener refuses, or is not a node of this cluster.
+/// When the listener refuses, is not a node of this cluster, or runs a release that is too old.
 pub(super) async fn greet(
     stream: &Stream,
     context: &NodeContext,
@@ -261,7 +281,10 @@ pub(super) async fn send_hello(
     max_frame_bytes: usize,
 ) -> Result<(Welcome, Incoming), HandshakeError> {
     match exchange(stream, hello, max_frame_bytes).await? {
-        (HandshakeReply::Welcome(welcome), incoming) => Ok((welcome, incoming)),
+        (HandshakeReply::Welcome(welcome), incoming) => {
+            welcome.check_release()?;
+            Ok((welcome, incoming))
+        }
         (HandshakeReply::Rejection(rejection), _) => Err(rejection.into()),
     }
 }

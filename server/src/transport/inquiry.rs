@@ -1,13 +1,14 @@
 //! Asks the known nodes for their certificates and members when an unknown certificate claims to be a node. It
 //! can belong to a member that this node has not dialled yet, or that joined while this node was down.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use raftkv_protocol::Address;
 use raftkv_tls::{NodeUse, Subject};
 
+use super::last_time::LastTime;
 use super::{NodeContext, Tls, survey};
 use crate::access::Standing;
 
@@ -18,14 +19,14 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Times of the last inquiry and of the last warning.
 #[derive(Debug, Default)]
 pub(super) struct Inquiries {
-    begun: Mutex<Option<Instant>>,
-    warned: Mutex<Option<Instant>>,
+    begun: LastTime,
+    warned: LastTime,
 }
 
 /// Starts an inquiry, unless one has just begun. Logs a warning if `subject` stays unknown.
 pub(crate) fn inquire(context: &Arc<NodeContext>, subject: &Subject) {
     let Some(tls) = context.tls.clone() else { return };
-    if subject.node_use == NodeUse::Excluded || !is_due(&context.inquiries.begun, INTERVAL) {
+    if subject.node_use == NodeUse::Excluded || !context.inquiries.begun.is_due(INTERVAL) {
         return;
     }
     let (context, subject) = (context.clone(), subject.clone());
@@ -34,7 +35,7 @@ pub(crate) fn inquire(context: &Arc<NodeContext>, subject: &Subject) {
         join_all(first.iter().map(|address| ask(&context, &tls, address))).await;
         let all = tls.known().addresses();
         join_all(all.difference(&first).map(|address| ask(&context, &tls, address))).await;
-        if tls.standing(&subject) < Standing::Peer && is_due(&context.inquiries.warned, WARNING_INTERVAL) {
+        if tls.standing(&subject) < Standing::Peer && context.inquiries.warned.is_due(WARNING_INTERVAL) {
             tracing::warn!(
                 name = ?subject.name.unwrap_or_default(),
                 "ignoring messages from a certificate of no known node; if its holder is a node, list the common \
@@ -56,13 +57,4 @@ async fn ask(context: &NodeContext, tls: &Tls, address: &Address) {
     if let Ok(Ok((_, status))) = tokio::time::timeout(context.bounds.question_timeout(), asking).await {
         tls.known().note_reported(status.members);
     }
-}
-
-fn is_due(last: &Mutex<Option<Instant>>, interval: Duration) -> bool {
-    let last = &mut *last.lock().unwrap_or_else(PoisonError::into_inner);
-    let is_due = last.is_none_or(|last| last.elapsed() >= interval);
-    if is_due {
-        *last = Some(Instant::now());
-    }
-    is_due
 }

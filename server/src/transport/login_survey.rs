@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use raftkv_protocol::{EXPIRING_LOGINS, Hello, Member, NEEDS_USERS, NodeName};
+use raftkv_protocol::{EXPIRING_LOGINS, Hello, KNOWN_FEATURES, Member, NEEDS_USERS, NodeName};
 use tokio::time::{sleep, timeout};
 
 use super::{NodeContext, survey};
@@ -29,8 +29,7 @@ pub(crate) async fn survey_login_expiry(context: Arc<NodeContext>) {
         match (expiry.suspend(without.is_some()), without) {
             (true, Some(place)) => tracing::warn!(
                 member = %others[place].name,
-                "new logins do not expire, because this member has no setting for it: give all nodes the same version \
-                 and the same settings"
+                "new logins do not expire, because this member has no setting for it: give all nodes the same settings"
             ),
             (true, None) => tracing::info!("logins expire: all members that answer have a setting for it"),
             (false, _) => {}
@@ -58,7 +57,7 @@ pub(crate) async fn members_that_need_users(context: &NodeContext) -> Vec<NodeNa
 async fn has_feature(context: &NodeContext, member: &Member, feature: u64) -> Option<bool> {
     let tls = context.tls.as_deref();
     let hello = Hello {
-        features: feature,
+        features: KNOWN_FEATURES | feature,
         ..Hello::new(survey::visitor(tls), context.cluster(), None)
     };
     let call = survey::call(&member.address, Some(member.identity), tls, &hello);

@@ -25,6 +25,7 @@
 //! self_signed.rs   those of etcd's --auto-tls
 //! connection_limit.rs  the shares of clients in the connections of a port
 //! arrival.rs       whether a connection has reached the intended node
+//! last_time.rs     the interval between two warnings or inquiries
 //! links.rs         when an outgoing link ends
 //! liveness.rs      whether the machine of a client has vanished
 //! probes.rs        whether silent members run
@@ -43,6 +44,7 @@ mod exposure;
 mod forward_link;
 pub(crate) mod handshake;
 mod inquiry;
+mod last_time;
 mod links;
 pub(crate) mod liveness;
 mod login_survey;

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 
 use super::Authentication;
 use super::inquiry::Inquiries;
+use super::last_time::LastTime;
 use super::port_tls::PortTls;
 use super::tls::Tls;
 use crate::access::{AccessFile, Users};
@@ -48,6 +49,8 @@ pub(crate) struct NodeContext {
     pub(crate) access: Option<Arc<AccessFile>>,
     pub(crate) users: Arc<Users>,
     pub(super) inquiries: Inquiries,
+    /// The last warning about a node that this one has refused for its release.
+    pub(super) release_warning: LastTime,
     cluster: watch::Sender<Option<ClusterId>>,
     known: Mutex<Known>,
 }
@@ -100,6 +103,7 @@ impl NodeContext {
             access,
             users,
             inquiries: Inquiries::default(),
+            release_warning: LastTime::default(),
             cluster: watch::Sender::new(identity.cluster),
             known: Mutex::new(Known {
                 epoch: FIRST_EPOCH,

@@ -8,8 +8,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
-use raftkv_protocol::Address;
-use raftkv_protocol::internal::Message;
+use raftkv_protocol::{Address, PeerMessage, encode_peer};
 use raftkv_tls::{Flushed, Stream};
 use tokio::sync::Notify;
 
@@ -65,7 +64,7 @@ impl PeerLinks {
 
     /// Queues a message. It is sent by [`PeerLinks::flush`] or once the connection is established, or
     /// dropped.
-    pub(crate) fn send(&self, to: &Address, message: Message) {
+    pub(crate) fn send(&self, to: &Address, message: PeerMessage) {
         let Some(link) = self.link(to) else {
             tracing::debug!(%to, "message dropped: too many peer addresses");
             return;
@@ -141,7 +140,7 @@ struct State {
     stream: Option<Rc<Stream>>,
     /// Set together with `stream`.
     arrival: Option<Arrival>,
-    /// Protocol features that the other side supports: an older node receives only the forms that it knows.
+    /// Protocol features that the other side supports.
     features: u64,
     is_listed: bool,
     failed: Option<io::Error>,
@@ -172,7 +171,7 @@ impl PeerLink {
     }
 
     /// Queues a message. Returns whether it is the connection's first one of the batch.
-    fn push(&self, message: Message) -> bool {
+    fn push(&self, message: PeerMessage) -> bool {
         let state = &mut *self.state.borrow_mut();
         if state.stream.is_none() {
             if state.failure.is_some() {
@@ -333,15 +332,15 @@ impl State {
         self.queue.clear();
     }
 
-    /// Appends a message, unless it is for another node, or the other side knows no form of it.
-    fn encode(&mut self, message: &Message) {
+    /// Appends a message, unless it is for another node, or needs a feature that the other side lacks.
+    fn encode(&mut self, message: &PeerMessage) {
         let is_admitted = self
             .arrival
             .as_mut()
             .is_some_and(|arrival| arrival.admits(message));
-        if is_admitted {
+        if is_admitted && message.features() & !self.features == 0 {
             let before = self.unsent.len();
-            message.encode(&mut self.unsent, self.features);
+            encode_peer(&mut self.unsent, message);
             self.traffic
                 .borrow_mut()
                 .sent(message, self.unsent.len() - before, Instant::now);
@@ -392,7 +391,10 @@ pub(super) mod tests {
             let links = PeerLinks::new(dialer, events, 1 << 20);
             let send = |to: &Address| {
                 let (incarnation, address) = (1, to.clone());
-                links.send(to, Message::Node(NodeMessage::Outdated { incarnation, address }));
+                links.send(
+                    to,
+                    PeerMessage::Node(NodeMessage::Outdated { incarnation, address }),
+                );
             };
             let former = Vec::from_iter((0..MAX_LINKS).map(|_| closed_port()));
             former.iter().for_each(|(_, address)| send(address));

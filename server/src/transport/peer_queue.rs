@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 
-use raftkv_protocol::internal::Message;
 use raftkv_protocol::{MembershipMessage, PeerMessage, RaftBody};
 
 /// Accounted size of a message without the payloads of its entries.
@@ -17,8 +16,8 @@ const ENTRY_OVERHEAD_BYTES: usize = 48;
 /// because the next one replaces them, and then the oldest message.
 #[derive(Debug)]
 pub(super) struct PeerQueue {
-    heartbeats: VecDeque<Message>,
-    others: VecDeque<Message>,
+    heartbeats: VecDeque<PeerMessage>,
+    others: VecDeque<PeerMessage>,
     size_bytes: usize,
     max_bytes: usize,
 }
@@ -33,7 +32,7 @@ impl PeerQueue {
         }
     }
 
-    pub(super) fn push(&mut self, message: Message) {
+    pub(super) fn push(&mut self, message: PeerMessage) {
         self.size_bytes += size_bytes(&message);
         if is_heartbeat(&message) {
             self.heartbeats.push_back(message);
@@ -46,7 +45,7 @@ impl PeerQueue {
         }
     }
 
-    pub(super) fn pop(&mut self) -> Option<Message> {
+    pub(super) fn pop(&mut self) -> Option<PeerMessage> {
         let first = self.heartbeats.pop_front();
         let message = first.or_else(|| self.others.pop_front())?;
         self.size_bytes -= size_bytes(&message);
@@ -65,8 +64,8 @@ impl PeerQueue {
     }
 }
 
-fn is_heartbeat(message: &Message) -> bool {
-    let Message::Peer(PeerMessage::Raft(message)) = message else {
+fn is_heartbeat(message: &PeerMessage) -> bool {
+    let PeerMessage::Raft(message) = message else {
         return false;
     };
     matches!(
@@ -75,10 +74,7 @@ fn is_heartbeat(message: &Message) -> bool {
     )
 }
 
-fn size_bytes(message: &Message) -> usize {
-    let Message::Peer(message) = message else {
-        return ENTRY_OVERHEAD_BYTES + MESSAGE_OVERHEAD_BYTES;
-    };
+fn size_bytes(message: &PeerMessage) -> usize {
     let payload = match message {
         PeerMessage::Raft(message) => match &message.body {
             RaftBody::Append { entries, .. } => entries
@@ -93,7 +89,7 @@ fn size_bytes(message: &Message) -> usize {
         PeerMessage::Membership(MembershipMessage::Admit(admission)) => {
             admission.bootstrap.len() + admission.configuration.len()
         }
-        PeerMessage::Membership(_) => ENTRY_OVERHEAD_BYTES,
+        PeerMessage::Membership(_) | PeerMessage::Node(_) => ENTRY_OVERHEAD_BYTES,
     };
     payload + MESSAGE_OVERHEAD_BYTES
 }
@@ -105,18 +101,18 @@ mod tests {
 
     use super::*;
 
-    fn message(body: RaftBody) -> Message {
-        Message::Peer(PeerMessage::Raft(RaftMessage {
+    fn message(body: RaftBody) -> PeerMessage {
+        PeerMessage::Raft(RaftMessage {
             cluster: ClusterId(1),
             group: GroupId(0),
             from: NodeId(1),
             to: NodeId(2),
             term: 1,
             body,
-        }))
+        })
     }
 
-    fn heartbeat(round: u64) -> Message {
+    fn heartbeat(round: u64) -> PeerMessage {
         message(RaftBody::Heartbeat {
             session: 1,
             commit: None,
@@ -124,7 +120,7 @@ mod tests {
         })
     }
 
-    fn append(commit: u64, payload_bytes: usize) -> Message {
+    fn append(commit: u64, payload_bytes: usize) -> PeerMessage {
         let entry = WireEntry {
             term: 1,
             kind: 1,

@@ -3,8 +3,9 @@
 use std::io;
 
 use futures_util::future::join_all;
-use raftkv_protocol::internal::{ExtensionAnswer, ExtensionRequest};
-use raftkv_protocol::{Answer, Grouping, Hello, Member, Request, Speaker, TOP, TOP_SAMPLE, Top};
+use raftkv_protocol::{
+    Answer, AuthAnswer, AuthRequest, Grouping, Hello, Member, Request, Speaker, TOP_SAMPLE, Top,
+};
 
 use super::{NodeContext, survey};
 
@@ -38,14 +39,9 @@ async fn ask(context: &NodeContext, member: &Member, grouping: Grouping) -> io::
             "a node with another data directory has its address",
         ));
     }
-    if call.welcome.features & TOP == 0 {
-        return Err(io::Error::other(
-            "its release is too old to count calls; upgrade it",
-        ));
-    }
-    let request = Request::Auth(Box::new(ExtensionRequest::Top(grouping).into()));
+    let request = Request::Auth(Box::new(AuthRequest::Top(grouping)));
     if let Answer::Auth(answer) = call.ask(&request).await?
-        && let Ok(ExtensionAnswer::Top(top)) = ExtensionAnswer::of(answer)
+        && let AuthAnswer::Top(top) = *answer
     {
         return Ok(*top);
     }

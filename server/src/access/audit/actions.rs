@@ -3,7 +3,7 @@
 
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::internal::Placement;
-use raftkv_protocol::internal::{ExtensionCommand, decode_inner};
+use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{
     AuthCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
     LimitScope, MemberCommand, NodeName, Password, Permission, PermissionKind, Promotion, ROOT, Request,
@@ -88,12 +88,7 @@ impl Action {
 
 fn of_command(command: &[u8]) -> Option<Action> {
     match decode_inner(command).ok()? {
-        Command::Auth(change) => Some(match ExtensionCommand::of(&change) {
-            Some(ExtensionCommand::ExpectArchive(true)) => Action::new("expect archive"),
-            Some(ExtensionCommand::ExpectArchive(false)) => Action::new("forget archive"),
-            Some(ExtensionCommand::Forget(_)) => Action::new("drop idempotency keys"),
-            None => of_users(&change),
-        }),
+        Command::Auth(change) => Some(of_administration(&change)),
         Command::Compact { oldest } | Command::KeepHistoryFrom { oldest } => {
             Some(Action::new("compact history").with(format!("before revision {oldest}")))
         }
@@ -101,7 +96,7 @@ fn of_command(command: &[u8]) -> Option<Action> {
     }
 }
 
-fn of_users(change: &AuthCommand) -> Action {
+fn of_administration(change: &AuthCommand) -> Action {
     let login = |password: &Password| match password {
         Password::Hash(_) => "with a password",
         Password::Never | Password::Unset => "without a password",
@@ -135,7 +130,9 @@ fn of_users(change: &AuthCommand) -> Action {
             Action::of_limit("set limit", &limit.scope).with(limit.rates() + &time.unwrap_or_default())
         }
         AuthCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
-        _ => Action::new("change users"),
+        AuthCommand::ExpectArchive(true) => Action::new("expect archive"),
+        AuthCommand::ExpectArchive(false) => Action::new("forget archive"),
+        AuthCommand::Forget(_) => Action::new("drop idempotency keys"),
     }
 }
 

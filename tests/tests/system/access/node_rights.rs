@@ -5,6 +5,7 @@ mod site;
 
 use bytes::BytesMut;
 use raftkv_harness::{Deadline, Exit, Node, PATIENCE, block_on, eventually, ok, recover};
+use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
     ClusterId, ClusterVersion, Force, FormedIn, Introduction, MemberCommand, MembershipMessage, NodeId,
     PeerMessage, Promotion, RejoinMessage, Speaker, VersionMessage, encode_peer,
@@ -207,16 +208,14 @@ fn only_the_certificate_of_a_node_takes_the_place_of_a_lost_member() {
         formed: None,
     });
     let (highest, answered) = (ClusterVersion::HIGHEST, Some(1));
-    let request = VersionMessage::Rejoin(RejoinMessage::Request {
+    let request = NodeMessage::Rejoin(RejoinMessage::Request {
         introduction,
         answered,
     });
     let mut bytes = BytesMut::new();
-    for message in [VersionMessage::NewNode { identity, highest }, request] {
-        encode_peer(
-            &mut bytes,
-            &PeerMessage::Membership(MembershipMessage::Version(message)),
-        );
+    let version = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
+    for message in [PeerMessage::Membership(version), PeerMessage::Node(request)] {
+        encode_peer(&mut bytes, &message);
     }
     let ask_as = |name: &str| {
         for node in &nodes[..2] {

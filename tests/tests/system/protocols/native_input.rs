@@ -1,18 +1,18 @@
 //! The native port: its answers to valid requests, and to invalid input.
 
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_harness::{Cluster, PATIENCE};
+use raftkv_harness::{Cluster, Node, NodeFlags, PATIENCE, PortBlock, eventually};
 use raftkv_protocol::{
-    Answer, CheckedCommand, ClusterId, Command, Condition, Consistency, ErrorCode, FrameDecoder,
-    HandshakeReply, Hello, Limits, MAGIC, NodeId, RejectionCode, Request, RequestId, Response, Speaker,
-    Welcome, decode_handshake_reply, decode_response, encode_hello, encode_request, write_frame,
+    Answer, BASE_FEATURES, CheckedCommand, ClusterId, Command, Condition, Consistency, ErrorCode,
+    FrameDecoder, HandshakeReply, Hello, HistoryEpoch, Limits, MAGIC, NodeId, RejectionCode, Request,
+    RequestId, Response, Speaker, Welcome, decode_handshake_reply, decode_response, encode_handshake_reply,
+    encode_hello, encode_request, write_frame,
 };
-use raftkv_server::Server;
-use raftkv_server::config::Config;
+use raftkv_server::testing::TestServer;
 use tokio_util::codec::Decoder;
 
 use crate::start_nodes;
@@ -309,12 +309,78 @@ fn http_on_the_native_port_learns_where_to_go() {
     );
 }
 
+/// The features of a release before 0.8.0, which lack at least one of the present ones.
+const OLD_FEATURES: u64 = BASE_FEATURES & (BASE_FEATURES - 1);
+
+const UPGRADE_ADVICE: &str = "stop all nodes";
+
+#[test]
+fn a_node_of_an_older_release_is_refused_with_advice_in_the_log() {
+    let cluster = start_nodes(1);
+    let reply_to = |speaker, node| {
+        let hello = Hello {
+            features: OLD_FEATURES,
+            ..Hello::new(speaker, None, node)
+        };
+        Connection::open(SocketAddr::from(([127, 0, 0, 1], cluster.node(0).native_port()))).greet(&hello)
+    };
+    for speaker in [Speaker::Peer, Speaker::Forwarder] {
+        let reply = reply_to(speaker, Some(NodeId(7)));
+        assert!(
+            matches!(&reply, HandshakeReply::Rejection(rejection) if rejection.message.contains(UPGRADE_ADVICE)),
+            "{speaker:?}: {reply:?}"
+        );
+    }
+    eventually("the advice", || cluster.node(0).output().contains(UPGRADE_ADVICE));
+    // A node of 0.8.0 asks for a single feature without naming itself, to learn whether logins expire.
+    for speaker in [Speaker::Client, Speaker::Forwarder] {
+        let reply = reply_to(speaker, None);
+        assert!(
+            matches!(reply, HandshakeReply::Welcome(_)),
+            "{speaker:?}: {reply:?}"
+        );
+    }
+}
+
+#[test]
+fn a_node_that_reaches_an_older_release_logs_the_advice() {
+    let (directory, ports) = (tempfile::tempdir().unwrap(), PortBlock::take().unwrap());
+    let old = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (native_port, http_port, join) = (ports.port(0), ports.port(1), old.local_addr().unwrap());
+    let line = format!("--id n2 --listen 127.0.0.1:{native_port} --join {join} --data-dir node");
+    let flags = NodeFlags {
+        name: "n2".to_owned(),
+        arguments: line.split(' ').map(str::to_owned).collect(),
+        http_port,
+        native_port,
+    };
+    let mut node = Node::new(flags, directory.path());
+    node.start();
+    let welcome = HandshakeReply::Welcome(Welcome {
+        version: 1,
+        features: OLD_FEATURES,
+        cluster: Some(ClusterId(1)),
+        node: NodeId(7),
+        epoch: HistoryEpoch(1),
+        limits: Limits::default(),
+    });
+    let (mut reply, mut connections) = (BytesMut::new(), Vec::new());
+    encode_handshake_reply(&mut reply, &welcome);
+    old.set_nonblocking(true).unwrap();
+    eventually("the advice", || {
+        if let Ok((mut stream, _)) = old.accept() {
+            stream.write_all(&reply).unwrap();
+            connections.push(stream);
+        }
+        node.output().contains(UPGRADE_ADVICE)
+    });
+}
+
 #[test]
 fn clients_over_the_limit_are_refused_and_other_nodes_still_get_through() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut config = Config::local("node1", dir.path().join("node1"));
-    config.bounds.max_connections = 1;
-    let server = Server::start(&config).expect("starts");
+    let server = TestServer::start(&dir.path().join("node1"), "", |bounds| bounds.max_connections = 1)
+        .expect("starts");
     let open = |speaker| {
         let mut connection = Connection::open(server.native_address());
         let reply = connection.greet(&Hello::new(speaker, None, Some(NodeId(7))));
