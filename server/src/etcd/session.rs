@@ -43,7 +43,7 @@ const CONCURRENT_LARGE_RANGES: usize = 4;
 const CONCURRENT_SNAPSHOTS: usize = 2;
 
 /// Pause before a failed request is repeated.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Time-out of a patient call of the gateway at a node that is starting. A starting etcd lets such calls wait, and gRPC calls
 /// wait in their handshake (R162).
@@ -592,12 +592,6 @@ impl Session {
 
     /// Runs a write. One that a change of the leader has lost is left to the client, which alone knows whether it still wants it.
     pub(super) async fn write(&self, command: &Command<'_>) -> Result<(Header, Answer)> {
-        // Its key may have expired during a pause of this node, and its client can safely repeat it (R172).
-        if self.key.is_some()
-            && self.service.node.state().unread_for() >= self.service.settings.request_timeout
-        {
-            return Err(errors::DEADLINE_EXCEEDED);
-        }
         let outcome = match self.needs {
             Some(_) => Box::pin(self.write_across_changes(command)).await,
             None => self.ask(self.request(command)?).await,

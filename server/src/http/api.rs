@@ -125,7 +125,6 @@ impl Api {
         mut checked: CheckedCommand,
         key: Option<&IdempotencyKey>,
     ) -> Result<(Header, Answer), HttpError> {
-        let mut timeout = self.request_timeout;
         if let Some(key) = key {
             let once = Command::Once {
                 idempotency_key: key.bytes(),
@@ -133,10 +132,8 @@ impl Api {
             };
             checked = CheckedCommand::new(&once, &self.limits)?;
             checked.set_key_terms(key.terms);
-            // Its key may have expired during a pause of this node, and its client can safely repeat it (R172).
-            timeout = timeout.saturating_sub(self.node_handle.state().unread_for());
         }
-        self.ask_within(Request::Write(checked), timeout).await
+        self.ask(Request::Write(checked)).await
     }
 
     /// Waits for room for the text of these results of a write.

@@ -12,8 +12,8 @@ use std::collections::VecDeque;
 
 use super::hpack::Fields;
 
-const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-const FRAME_HEADER_BYTES: usize = 9;
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const FRAME_HEADER_BYTES: usize = 9;
 const PRIORITY_BYTES: usize = 5;
 
 /// Limits of a header block. `h2` ends the connection above them, so they only bound the bytes that are held back.
@@ -21,7 +21,7 @@ const MAX_PAYLOAD_BYTES: usize = 16 << 10;
 const MAX_FRAMES: usize = 8;
 
 // Types of frames.
-const HEADERS: u8 = 1;
+pub(super) const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 
 // Flags of frames.

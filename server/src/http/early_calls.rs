@@ -6,14 +6,8 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::time::Instant;
 
+use super::authority::{FRAME_HEADER_BYTES, HEADERS, PREFACE};
 use crate::etcd::Arrival;
-
-/// Sizes of the client's preface and of the head of a frame (RFC 9113, 3.4 and 4.1).
-const PREFACE_BYTES: usize = 24;
-const HEAD_BYTES: usize = 9;
-
-/// The type of the frame that begins a call.
-const HEADERS: u8 = 1;
 
 /// The times at which such calls have arrived on one connection, in their order.
 #[derive(Debug, Default)]
@@ -27,8 +21,8 @@ impl EarlyCalls {
     /// Notes the new calls in `received`, which is all that the client has sent.
     pub(super) fn note(&mut self, received: &[u8], now: Instant) {
         let arrivals = self.arrivals.get_mut().unwrap_or_else(PoisonError::into_inner);
-        while let Some(&[high, middle, low, kind, ..]) = received.get(PREFACE_BYTES + self.noted_bytes..) {
-            self.noted_bytes += HEAD_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
+        while let Some(&[high, middle, low, kind, ..]) = received.get(PREFACE.len() + self.noted_bytes..) {
+            self.noted_bytes += FRAME_HEADER_BYTES + u32::from_be_bytes([0, high, middle, low]) as usize;
             arrivals.extend((kind == HEADERS).then_some(now));
         }
     }
@@ -56,7 +50,7 @@ mod tests {
             .concat()
         };
         let sent = [
-            vec![b'P'; PREFACE_BYTES],
+            PREFACE.to_vec(),
             frame(4, 6),
             frame(HEADERS, 20),
             frame(0, 30),

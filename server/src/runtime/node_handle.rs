@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
+    Command, ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
+    decode_command,
 };
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
@@ -177,6 +178,7 @@ impl NodeHandle {
         let (answer, answered) = oneshot::channel();
         let request = request.into();
         let effect = Effect::of(request.last_request());
+        let timeout = timeout.saturating_sub(self.lost_time(request.last_request()));
         let put = |request| {
             self.put(Call::new(
                 request,
@@ -202,6 +204,20 @@ impl NodeHandle {
                 Some(effect) if self.calls.was_taken(number) => effect.lost(),
                 _ => stopping(),
             })
+        }
+    }
+
+    /// The part of its time-out that a request has lost by a pause of this node (R172). That concerns a write with the
+    /// idempotency key of a client: the key may have expired meanwhile, and the client can safely repeat the write.
+    fn lost_time(&self, request: &Request) -> Duration {
+        let Request::Write(command) = request else {
+            return Duration::ZERO;
+        };
+        let pause = self.state.unread_for();
+        let has_key = || matches!(decode_command(command.encoded()), Ok(Command::Once { .. }));
+        match !pause.is_zero() && !command.has_key_of_node() && has_key() {
+            true => pause,
+            false => Duration::ZERO,
         }
     }
 
@@ -472,7 +488,7 @@ mod tests {
         block_on(async {
             let (node_handle, mut taken) = node_handle();
             let limits = raftkv_protocol::Limits::default();
-            let command = raftkv_protocol::Command::Delete {
+            let command = Command::Delete {
                 key: b"k",
                 condition: raftkv_protocol::Condition::Always,
             };
