@@ -52,8 +52,7 @@ impl Grants {
             if lacks_id {
                 // An id with an owner has only 32 random bits, so a lease gets one only if its quota depends on it.
                 let needs_none = self.is_administrator()
-                    || (self.is_charged_by_guard
-                        && granted_lease(&decoded_inner(command.encoded())?).is_some());
+                    || (self.is_user() && granted_lease(&decoded_inner(command.encoded())?).is_some());
                 new_ids::draw(command, self.owner.filter(|_| !needs_none))?;
             }
             // A node has no name, so a forwarded write keeps its author.
@@ -136,7 +135,7 @@ impl Grants {
         if checked.has_key_of_node() {
             return Ok(None);
         }
-        // The id for cluster versions that drop the drawn one. A retry must have the same.
+        // The drawn id replaces this one. But the store compares these bytes, also with a retry through a node of 0.8.
         let own = self.named(&inner, crc32c::crc32c(idempotency_key));
         let own = own.map(|own| CheckedCommand::new(&own, limits)).transpose()?;
         // Clients that may write have a name, and so an owner.

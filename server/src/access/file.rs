@@ -29,7 +29,7 @@ const WRITING_PAUSE: Duration = Duration::from_secs(1);
 
 /// Errors of the file.
 #[derive(Debug, Error)]
-pub enum AccessError {
+pub(crate) enum AccessError {
     /// The file can not be read.
     #[error("{}: {source}", path.display())]
     Read {
@@ -52,7 +52,7 @@ pub enum AccessError {
 
 /// The file and the permissions that are in force.
 #[derive(Debug)]
-pub struct AccessFile {
+pub(crate) struct AccessFile {
     path: PathBuf,
     /// Current permissions. Locked for moments only, never while the file is read.
     access: watch::Sender<Arc<Access>>,
@@ -78,7 +78,7 @@ impl AccessFile {
     ///
     /// # Errors
     /// When it can not be read, or is invalid.
-    pub fn open(path: &Path) -> Result<AccessFile, AccessError> {
+    pub(crate) fn open(path: &Path) -> Result<AccessFile, AccessError> {
         // Taken before the file is read: a change during the read is found by the next check.
         let stamp = FileStamp::of(path);
         let content = read(path)?;
@@ -103,7 +103,7 @@ impl AccessFile {
 
     /// Permissions as of the last check. Never waits for the file.
     #[must_use]
-    pub fn access(&self) -> Arc<Access> {
+    pub(crate) fn access(&self) -> Arc<Access> {
         Arc::clone(&self.access.borrow())
     }
 
@@ -118,7 +118,7 @@ impl AccessFile {
     /// Describes a failed reload and the first ten doubtful lines, without content of the file. Never waits for
     /// the file.
     #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
+    pub(crate) fn warnings(&self) -> Vec<String> {
         self.problems().warnings()
     }
 
@@ -127,11 +127,6 @@ impl AccessFile {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .clone()
-    }
-
-    /// Lets clients use leases that belong to no name in the file. This needs cluster version 2.
-    pub(crate) fn share_leases(&self) {
-        self.leases.allow();
     }
 
     pub(super) fn subscribe(&self) -> watch::Receiver<Arc<Access>> {
@@ -143,7 +138,7 @@ impl AccessFile {
     ///
     /// # Errors
     /// As for [`AccessFile::open`]; each change is reported once.
-    pub fn look(&self) -> Result<bool, AccessError> {
+    pub(crate) fn look(&self) -> Result<bool, AccessError> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let stamp = FileStamp::of(&self.path);
         let reloaded = match std::mem::replace(&mut seen.stamp, stamp) == seen.stamp {

@@ -1,4 +1,4 @@
-//! Replaces a key of login tokens that backups may have, as soon as the cluster version allows it.
+//! Replaces a key of login tokens that backups may have, as soon as the cluster serves.
 //!
 //! The state machine has no random numbers, so each node that finds such a key proposes a new one. The first counts.
 
@@ -22,7 +22,8 @@ pub(super) struct KeyRenewal(watch::Sender<bool>);
 
 impl KeyRenewal {
     pub(super) fn publish(&self, store: &Store) {
-        let is_due = store.auth().has_exposed_key() && store.cluster_version() >= ClusterVersion::V3;
+        let is_due =
+            store.auth().has_exposed_key() && store.cluster_version() >= ClusterVersion::LOWEST_SERVING;
         if is_due != *self.0.borrow() {
             self.0.send_replace(is_due);
         }

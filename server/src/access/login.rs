@@ -17,25 +17,25 @@ use crate::rights::Rights;
 
 /// The facts of one connection that identify its client. The default has no access rules.
 #[derive(Clone, Debug, Default)]
-pub struct Credentials {
+pub(crate) struct Credentials {
     /// Access rules of the node; `None`: every client may do everything.
-    pub rules: Option<Arc<AccessFile>>,
+    pub(crate) rules: Option<Arc<AccessFile>>,
     /// Certificate that the client has presented.
-    pub certificate: Option<Certificate>,
+    pub(crate) certificate: Option<Certificate>,
 }
 
 /// Holder of a verified certificate.
 #[derive(Clone, Debug)]
-pub struct Certificate {
+pub(crate) struct Certificate {
     /// Common name in the certificate.
-    pub name: Option<Arc<str>>,
+    pub(crate) name: Option<Arc<str>>,
     /// True if the certificate identifies a node. It is an administrator unless the access file lists its name.
-    pub is_node: bool,
+    pub(crate) is_node: bool,
 }
 
 /// Reason why a token is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum LoginError {
+pub(crate) enum LoginError {
     /// The file has no line for the token.
     #[error(
         "the token is unknown or was revoked: the file of --access on this node needs the line that `kvctl token \
@@ -49,7 +49,7 @@ pub enum LoginError {
 
 /// A client with its permissions at the time of [`Credentials::log_in`].
 #[derive(Clone, Debug)]
-pub struct Login {
+pub(crate) struct Login {
     caller: Caller,
     /// The token that the client has sent. Without rules it is ignored.
     token: Option<Proof>,
@@ -68,30 +68,16 @@ pub struct Login {
 impl Credentials {
     /// Returns whether the node has access rules.
     #[must_use]
-    pub fn has_rules(&self) -> bool {
+    pub(crate) fn has_rules(&self) -> bool {
         self.rules.is_some()
     }
 
     /// Returns whether the access rules contain tokens.
     #[must_use]
-    pub fn has_tokens(&self) -> bool {
+    pub(crate) fn has_tokens(&self) -> bool {
         self.rules
             .as_ref()
             .is_some_and(|rules| !rules.access().tokens.is_empty())
-    }
-
-    /// Identifies the client by its token, or else by its certificate. Without access rules the token is
-    /// ignored.
-    ///
-    /// # Errors
-    /// If the token is not valid. The certificate does not replace it then.
-    pub fn log_in(&self, token: Option<&[u8]>) -> Result<Login, LoginError> {
-        let credentials = self.clone();
-        Caller {
-            credentials,
-            ..Caller::default()
-        }
-        .log_in(token)
     }
 }
 
@@ -171,13 +157,13 @@ impl Login {
 
     /// Permissions of the client; `None`: the node has no access rules.
     #[must_use]
-    pub fn grants(&self) -> Option<&Arc<Grants>> {
+    pub(crate) fn grants(&self) -> Option<&Arc<Grants>> {
         self.grants.as_ref()
     }
 
     /// Name of the client; `None`: it is anonymous.
     #[must_use]
-    pub fn name(&self) -> Option<&str> {
+    pub(crate) fn name(&self) -> Option<&str> {
         match self.is_by_token() {
             true => Some(&self.grants.as_ref()?.name),
             false => self.caller.certified_name(),
@@ -203,19 +189,19 @@ impl Login {
 
     /// Credentials of the client's connection.
     #[must_use]
-    pub fn credentials(&self) -> &Credentials {
+    pub(crate) fn credentials(&self) -> &Credentials {
         &self.caller.credentials
     }
 
     /// Returns whether a token identifies the client.
     #[must_use]
-    pub fn is_by_token(&self) -> bool {
+    pub(crate) fn is_by_token(&self) -> bool {
         self.token.is_some() && self.grants.is_some()
     }
 
     /// Expiry of the client's token.
     #[must_use]
-    pub fn expires(&self) -> Option<Expiry> {
+    pub(crate) fn expires(&self) -> Option<Expiry> {
         let ends = [self.expires, self.expiry_of_login()];
         ends.into_iter().flatten().min_by_key(|end| end.time())
     }
@@ -224,7 +210,7 @@ impl Login {
     ///
     /// # Errors
     /// `permission_denied`, with the missing permission.
-    pub fn admit(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
+    pub(crate) fn admit(&self, request: Request, limits: &Limits) -> Result<Request, Failure> {
         match &self.grants {
             Some(grants) => grants.admit(request, limits),
             None => Ok(request),

@@ -59,10 +59,10 @@ use raftkv_tls::token::TokenHash;
 pub(crate) use admission::{Admitted, LeaseCheck};
 pub(crate) use brief_login::BriefLogin;
 pub(crate) use caller::Caller;
-pub use file::{AccessError, AccessFile};
+pub(crate) use file::{AccessError, AccessFile};
 pub(crate) use key_renewal::renew_login_key;
 pub(crate) use limiter::Meter;
-pub use login::{Certificate, Credentials, Login, LoginError};
+pub(crate) use login::{Certificate, Credentials, Login, LoginError};
 pub(crate) use login_expiry::Periods;
 pub(crate) use nodes::{KnownNodes, Listing, NodeRule, Standing};
 pub(crate) use problems::Problems;
@@ -94,8 +94,6 @@ pub struct Grants {
     rights: Rights,
     /// Owner of the client's leases and sessions; `None`: it can have none.
     owner: Option<Owner>,
-    /// True if the store charges a lease to this client also if its id has no owner.
-    is_charged_by_guard: bool,
     basis: Basis,
 }
 
@@ -161,7 +159,6 @@ impl Grants {
             name: String::new(),
             rights: Rights::default(),
             owner: None,
-            is_charged_by_guard: false,
             basis: Basis::File(None),
         }
     }

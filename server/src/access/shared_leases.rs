@@ -1,5 +1,5 @@
-//! The leases that clients of the access file share: those that belong to no name in the file. From cluster
-//! version 2 on, whoever may write all keys of such a lease can use it.
+//! The leases that clients of the access file share: those that belong to no name in the file. Whoever
+//! may write all keys of such a lease can use it.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
@@ -8,33 +8,22 @@ use raftkv_protocol::{LeaseId, Owner};
 
 use crate::sync::{Mutex, MutexGuard};
 
-/// The present state, common to all permissions of one file. Its changes end no login, so all values are equal.
+/// The owners in the file, common to all permissions of one file. Its changes end no login, so all values are equal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct SharedLeases(Arc<Mutex<State>>);
-
-#[derive(Debug, Default)]
-struct State {
-    is_allowed: bool,
-    owners: BTreeSet<Owner>,
-}
+pub(super) struct SharedLeases(Arc<Mutex<BTreeSet<Owner>>>);
 
 impl SharedLeases {
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn owners(&self) -> MutexGuard<'_, BTreeSet<Owner>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn allow(&self) {
-        self.state().is_allowed = true;
-    }
-
     pub(super) fn set_owners(&self, owners: BTreeSet<Owner>) {
-        self.state().owners = owners;
+        *self.owners() = owners;
     }
 
     /// Returns whether the lease is shared. A chosen or migrated id can have the form of an owned one by chance.
     pub(super) fn contains(&self, id: LeaseId) -> bool {
-        let state = self.state();
-        state.is_allowed && Owner::of_lease(id).is_none_or(|owner| !state.owners.contains(&owner))
+        Owner::of_lease(id).is_none_or(|owner| !self.owners().contains(&owner))
     }
 }
 
@@ -55,13 +44,10 @@ mod tests {
         crate::sync::check(|| {
             let (leases, [alice, bob]) = (SharedLeases::default(), ["alice", "bob"].map(Owner::of));
             leases.set_owners([alice, bob].into());
-            let (node, file) = (leases.clone(), leases.clone());
-            let node = shuttle::thread::spawn(move || node.allow());
+            let file = leases.clone();
             let file = shuttle::thread::spawn(move || file.set_owners([alice].into()));
             assert!(!leases.contains(LeaseId(alice.id(1))));
-            [node, file]
-                .into_iter()
-                .for_each(|thread| thread.join().expect("no panic"));
+            file.join().expect("no panic");
             assert!(leases.contains(LeaseId(bob.id(1))));
         });
     }

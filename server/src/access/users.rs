@@ -273,12 +273,7 @@ impl Applied {
 
     /// Permissions of the client with this name, which has logged in with the token of this hash, if any.
     pub(super) fn grants(&self, name: Option<&str>, token: Option<[u8; 32]>) -> Arc<Grants> {
-        let compile = || {
-            Arc::new(Grants {
-                is_charged_by_guard: self.edition.charges_callers(),
-                ..Grants::among(self.state(), name, token.as_ref())
-            })
-        };
+        let compile = || Arc::new(Grants::among(self.state(), name, token.as_ref()));
         let Some(name) = name.filter(|name| self.state().user(name).is_some()) else {
             return compile();
         };
@@ -298,7 +293,6 @@ impl Grants {
         Grants {
             name: name.unwrap_or(ANONYMOUS).to_owned(),
             owner: name.filter(|_| rights.is_listed).map(Owner::of),
-            is_charged_by_guard: false,
             rights,
             basis: Basis::Users(state.guard(name, token)),
         }

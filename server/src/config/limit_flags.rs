@@ -2,30 +2,29 @@
 
 use std::time::Duration;
 
+use clap::Args;
 use clap::builder::RangedU64ValueParser;
-use clap::{Args, FromArgMatches};
 use raftkv_protocol::MAX_VALUE_BYTES;
 
-use super::{CapacityFlags, LoginFlags, SlowLogFlags, time_unit};
+use super::{CapacityFlags, time_unit};
 
 /// Limits of requests, with the names and meanings that they have in etcd.
 #[derive(Clone, Copy, Debug, Args)]
 #[command(next_help_heading = "Requests")]
-#[non_exhaustive]
-pub struct LimitFlags {
+pub(crate) struct LimitFlags {
     /// Maximum size of a write of an etcd client, up to 16777216 (16 MiB). Above 2 MiB it also raises the size
-    /// limit of values in all other interfaces, and needs cluster version 2.
+    /// limit of values in all other interfaces.
     #[arg(long, value_name = "BYTES", default_value_t = 1536 << 10, value_parser = up_to(MAX_VALUE_BYTES))]
-    pub max_request_bytes: usize,
+    pub(crate) max_request_bytes: usize,
 
     /// Maximum length of each list in a transaction of an etcd client, up to 10000. The lists of a nested
     /// transaction are limited to what the longest outer list leaves.
     #[arg(long, value_name = "COUNT", default_value_t = 128, value_parser = up_to(raftkv_etcd::MAX_LIST_ELEMENTS))]
-    pub max_txn_ops: usize,
+    pub(crate) max_txn_ops: usize,
 
     /// Interval at which an idle etcd watch with progress_notify reports its revision, from 100ms to 24h.
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = time_unit::milliseconds(100..=86_400_000))]
-    pub watch_progress_notify_interval: u64,
+    pub(crate) watch_progress_notify_interval: u64,
 
     /// Time without a request after which an HTTP/2 connection gets a ping, from 1s to 24h. Pings keep quiet watches
     /// open through proxies, and find clients that hang. 0: no pings.
@@ -38,15 +37,7 @@ pub struct LimitFlags {
 
     /// Numbers of threads and connections.
     #[command(flatten)]
-    pub capacity: CapacityFlags,
-
-    /// Expiry of the tokens of logins.
-    #[command(flatten)]
-    pub logins: LoginFlags,
-
-    /// Times above which a call is logged.
-    #[command(flatten)]
-    pub slow_log: SlowLogFlags,
+    pub(crate) capacity: CapacityFlags,
 }
 
 impl LimitFlags {
@@ -66,9 +57,10 @@ fn up_to(most: usize) -> RangedU64ValueParser<usize> {
     (1..=most as u64).into()
 }
 
+#[cfg(test)]
 impl Default for LimitFlags {
     fn default() -> LimitFlags {
         let none = LimitFlags::augment_args(clap::Command::new("limits")).get_matches_from(["limits"]);
-        LimitFlags::from_arg_matches(&none).expect("each flag has a default")
+        clap::FromArgMatches::from_arg_matches(&none).expect("each flag has a default")
     }
 }

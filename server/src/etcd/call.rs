@@ -13,7 +13,7 @@ use raftkv_etcd::{Code, Message, Status};
 use raftkv_protocol::ErrorCode;
 
 use super::ending::Ending;
-use super::idempotency::{self, IdempotencyKey};
+use super::idempotency::IdempotencyKey;
 use super::outgoing::Outgoing;
 use super::reply::{Encoding, Reply};
 pub(super) use super::requests::Requests;
@@ -106,13 +106,6 @@ impl Call {
         self.session.needs = self.ending.is_endless.then(Arc::default);
         // An `async fn` would keep room for the call twice, and so would each future that is not pinned in place.
         async move {
-            if self.session.key.is_some() {
-                match Box::pin(idempotency::is_possible(&self.session.service)).await {
-                    Ok(true) => {}
-                    Ok(false) => self.session.key = None,
-                    Err(status) => return self.reply.refuse(&status),
-                }
-            }
             let (session, ending) = (&self.session, self.ending);
             let (request, held) = match in_time(session, pin!(self.body.first::<M>(session, true))).await {
                 Ok(request) => request,

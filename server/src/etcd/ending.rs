@@ -130,7 +130,7 @@ impl Ending {
     }
 }
 
-/// Version 0.2 ignored the field, so an invalid one is no reason for a refusal.
+/// An invalid field is no reason for a refusal.
 fn warn_of_invalid_timeout() {
     static WARNED: Once = Once::new();
     WARNED.call_once(|| {

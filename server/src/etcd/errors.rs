@@ -92,10 +92,6 @@ pub(super) fn too_large(limit: &str) -> Status {
     Status::new(TOO_LARGE.code, format!("{TOO_LARGE}: {limit}"))
 }
 
-pub(super) fn is_too_large(status: &Status) -> bool {
-    status.message.starts_with(&*TOO_LARGE.message)
-}
-
 /// The end of a call at its client's deadline, and of a write that no leader has got. Go's client repeats even a write after this
 /// error, if its own deadline has not passed. So a write whose outcome is unknown gets [`TIMED_OUT`] at the node's time-out.
 pub(super) const DEADLINE_EXCEEDED: Status =

@@ -9,13 +9,12 @@ use aws_lc_rs::digest::{SHA256, digest};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use raftkv_etcd::Code;
 use raftkv_etcd::messages::Empty;
-use raftkv_protocol::internal::{KeyTerms, MAX_KEY_SECONDS, Reason};
-use raftkv_protocol::{CheckedCommand, ClusterVersion, Command, Failure, Limits, MAX_IDEMPOTENCY_KEY_BYTES};
+use raftkv_protocol::internal::{KeyTerms, MAX_KEY_SECONDS};
+use raftkv_protocol::{CheckedCommand, Command, Failure, Limits, MAX_IDEMPOTENCY_KEY_BYTES};
 
+use super::Result;
 use super::session::Session;
-use super::{Result, Service, errors};
 
 /// Each field, also in the form in which etcd's gateway passes it on as metadata.
 static KEY: [HeaderName; 2] = [
@@ -27,9 +26,6 @@ static TTL: [HeaderName; 2] = [
     HeaderName::from_static("grpc-metadata-idempotency-ttl"),
 ];
 
-/// Members of this cluster version are too new to ignore a key.
-const HONOURED_BY_ALL: ClusterVersion = ClusterVersion::V7;
-
 /// The name that a client has given to its write.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct IdempotencyKey {
@@ -40,7 +36,7 @@ pub(super) struct IdempotencyKey {
 impl IdempotencyKey {
     /// Reads the key of a call, if its method takes one.
     ///
-    /// Release 0.7 ignored these fields, so none of their values is refused. But a client that sends a key relies on it,
+    /// etcd ignores these fields, so none of their values is refused. But a client that sends a key relies on it,
     /// so one that the HTTP API would refuse is honoured too: a long key by its hash, an invalid time as the longest one.
     pub(super) fn of(method: &str, fields: &HeaderMap) -> Option<Arc<IdempotencyKey>> {
         if !matches!(
@@ -106,28 +102,12 @@ fn warn_of_invalid_fields() {
     });
 }
 
-/// Returns whether a key can be honoured. Cluster version 1 translates some writes into several commands, so it ignores keys.
-pub(super) async fn is_possible(service: &Service) -> Result<bool> {
-    Ok(version_up_to(service, ClusterVersion::V2).await? >= ClusterVersion::V2)
-}
-
-/// Succeeds if every member honours keys. etcd and older nodes do not have this method.
+/// Succeeds if every member honours keys, as it does in each cluster that serves. etcd does not have this method.
 pub(super) async fn check(session: &Session, _: Empty) -> Result<Empty> {
-    match version_up_to(&session.service, HONOURED_BY_ALL).await? {
-        version if version >= HONOURED_BY_ALL => Ok(Empty {}),
-        version => Err(errors::own(
-            Code::FailedPrecondition,
-            &Reason::version_too_low(HONOURED_BY_ALL, version),
-        )),
+    if !session.service.node.state().gate.get().admits_clients() {
+        session.service.catch_up().await?;
     }
-}
-
-/// The cluster version. A lower one than `wanted` is confirmed by a read, because this node may lag.
-async fn version_up_to(service: &Service, wanted: ClusterVersion) -> Result<ClusterVersion> {
-    if service.node.state().cluster_version() < wanted {
-        service.catch_up().await?;
-    }
-    Ok(service.node.state().cluster_version())
+    Ok(Empty {})
 }
 
 #[cfg(test)]

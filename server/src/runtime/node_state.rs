@@ -1,11 +1,11 @@
 //! Facts about the node that other threads read or wait for without a request.
 
 use std::future::pending;
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use raftkv_protocol::{AuthError, ClusterVersion, Header, MemberId, NodeId, Revision};
+use raftkv_protocol::{AuthError, Header, MemberId, NodeId, Revision};
 use raftkv_raft::Term;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -68,7 +68,6 @@ pub(crate) struct NodeState {
     revision: AtomicU64,
     oldest_revision: AtomicU64,
     compacted: AtomicU64,
-    cluster_version: AtomicU8,
     member_id: AtomicU64,
     watch_start: Mutex<Option<Header>>,
     pauses: Mutex<Option<(PauseDetector, Clock)>>,
@@ -132,8 +131,6 @@ impl NodeState {
             self.compacted.store(store.compacted().0, Ordering::Release);
             self.oldest_revision
                 .store(store.oldest_kept().0, Ordering::Release);
-            self.cluster_version
-                .store(store.cluster_version().0, Ordering::Release);
         }
         self.leader.send_if_modified(|leader| {
             let new = match (leader_term, *leader) {
@@ -203,11 +200,6 @@ impl NodeState {
     /// See [`Store::compacted`].
     pub(crate) fn compacted(&self) -> Revision {
         Revision(self.compacted.load(Ordering::Acquire))
-    }
-
-    /// The cluster version as of the last applied entry; 1 before the node belongs to a cluster.
-    pub(crate) fn cluster_version(&self) -> ClusterVersion {
-        ClusterVersion(self.cluster_version.load(Ordering::Acquire)).max(ClusterVersion::V1)
     }
 
     /// The term of the leader; `None`: no leader is known.

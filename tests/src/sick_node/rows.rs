@@ -202,6 +202,8 @@ mod tests {
     fn each_reason_to_close_the_gate_has_a_published_row() {
         let fault_of = |gate| match gate {
             Gate::Open | Gate::Opening => None,
+            // Only an upgrade leads there, and its tests cover that.
+            Gate::Closed(Outage::OldVersion) => None,
             Gate::Closed(Outage::Damaged) => Some(Fault::Damaged),
             Gate::Closed(Outage::Diverged) => Some(Fault::Diverged),
             Gate::Closed(Outage::Suspended) => Some(Fault::Fenced),

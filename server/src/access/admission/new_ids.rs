@@ -31,8 +31,8 @@ pub(super) fn refuse_drawn_id(request: &Request) -> Result<(), Failure> {
 }
 
 impl Admitted {
-    /// Admits a request that needs no check: its client may do everything, or another node has checked it. An older
-    /// node forwards commands without an id, and a lagging one drops the owner of an idempotency key.
+    /// Admits a request that needs no check: its client may do everything, or another node has checked it. A lagging
+    /// node of 0.8 drops a drawn id, and the owner of an idempotency key.
     pub(crate) fn unchecked(mut request: Request) -> Result<Admitted, Failure> {
         if let Request::Write(command) = &mut request {
             if command.lacks_id() {

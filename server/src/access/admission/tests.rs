@@ -259,7 +259,7 @@ fn what_is_sent_again_under_its_key_is_the_same() {
             idempotency_key,
             command: grant.encoded(),
         });
-        let Ok(Request::Write(mut command)) = alice().admit(command, &limits) else {
+        let Ok(Request::Write(command)) = alice().admit(command, &limits) else {
             panic!("it was a write");
         };
         // No client can send the drawn id itself.
@@ -267,20 +267,24 @@ fn what_is_sent_again_under_its_key_is_the_same() {
             let refused = Admitted::new(grants.as_ref(), Request::Write(command.clone()), &limits);
             assert_eq!(refused.unwrap_err().code, ErrorCode::BadRequest);
         }
-        command.fit_to(raftkv_protocol::ClusterVersion::V3);
-        Request::Write(command)
+        let Ok(Command::Once {
+            idempotency_key,
+            command,
+        }) = decode_command(command.encoded())
+        else {
+            panic!("{command:?}");
+        };
+        (
+            idempotency_key.to_vec(),
+            Command::without_drawn_id(command).to_vec(),
+        )
     };
     assert_eq!(once(b"a"), once(b"a"));
     assert_ne!(once(b"a"), once(b"b"));
     // An id under another client's key can not collide.
-    let Request::Write(own) = once(&[b'a'; MAX_IDEMPOTENCY_KEY_BYTES]) else {
-        panic!("it was a write");
-    };
-    let Ok(Command::Once { idempotency_key, .. }) = decode_command(own.encoded()) else {
-        panic!("{own:?}");
-    };
+    let (idempotency_key, _) = once(&[b'a'; MAX_IDEMPOTENCY_KEY_BYTES]);
     assert_eq!(
-        Owner::of_idempotency_key(idempotency_key),
+        Owner::of_idempotency_key(&idempotency_key),
         Some(Owner::of("alice"))
     );
     let denied = CheckedCommand::new(&put("public/x"), &limits).expect("good");

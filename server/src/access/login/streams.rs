@@ -91,7 +91,7 @@ impl Login {
     }
 
     /// Waits until the token is revoked or expires, or the client loses one of its present permissions.
-    pub async fn ended(self) {
+    pub(crate) async fn ended(self) {
         let needs = self.all_rights();
         self.lasts_while(|login| login.meets(&needs)).await;
     }

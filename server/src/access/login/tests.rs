@@ -25,16 +25,23 @@ fn connection(rules: &str) -> (Credentials, NamedTempFile) {
     (credentials, file)
 }
 
+fn caller(credentials: &Credentials) -> Caller {
+    Caller {
+        credentials: credentials.clone(),
+        ..Caller::default()
+    }
+}
+
 #[test]
 fn a_token_replaces_the_certificate_even_if_it_is_invalid() {
     let old = line("old", "expires=2001-01-01T00:00:00Z");
     let (credentials, _file) = connection(&format!("ops admin\n{}{old}", line("alice", "")));
     for (token, name, is_administrator) in [(None, "ops", true), (Some(&b"alice"[..]), "alice", false)] {
-        let login = credentials.log_in(token).unwrap();
+        let login = caller(&credentials).log_in(token).unwrap();
         assert_eq!(login.name(), Some(name));
         assert_eq!(login.grants().unwrap().is_administrator(), is_administrator);
     }
-    let refusal = |token: &str| credentials.log_in(Some(token.as_bytes())).unwrap_err();
+    let refusal = |token: &str| caller(&credentials).log_in(Some(token.as_bytes())).unwrap_err();
     assert_eq!(refusal(""), LoginError::Unknown);
     assert_eq!(refusal(&TokenHash::of(b"alice").to_string()), LoginError::Unknown);
     assert!(matches!(refusal("old"), LoginError::Expired(_)));
@@ -51,7 +58,7 @@ async fn a_login_ends_only_by_changes_that_concern_it() {
         ("alice read a\n".to_owned(), true),
     ] {
         let (credentials, file) = connection(&format!("alice read a\n{token}"));
-        let login = credentials.log_in(Some(b"alice")).unwrap();
+        let login = caller(&credentials).log_in(Some(b"alice")).unwrap();
         let mut waiting = Box::pin(login.clone().ended());
         assert!(waiting.as_mut().now_or_never().is_none());
         fs::write(&file, &changed).unwrap();

@@ -2,7 +2,7 @@
 //!
 //! The node checks the current password, and proposes an ordinary [`AuthCommand::SetPassword`] under the guard of the
 //! user. A new password and the deletion of the user both outdate that guard, so the state machine refuses the
-//! command after either. Cluster version 2 has this rule, and the other members need no feature.
+//! command after either.
 
 use raftkv_protocol::{
     AuthAnswer, AuthCommand, AuthError, ErrorCode, Failure, Guard, Header, MAX_PASSWORD_BYTES, Password,

@@ -14,7 +14,7 @@ use raftkv_etcd::messages::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, ResponseOp, TxnRequest,
     TxnResponse,
 };
-use raftkv_protocol::{Answer, ClusterVersion, Command, Dialect, Request, Revision, Txn, TxnResult};
+use raftkv_protocol::{Answer, Command, Request, Revision, Txn, TxnResult};
 
 use super::session::Session;
 use super::{Result, errors, records};
@@ -97,24 +97,14 @@ pub(super) async fn write_one(
 }
 
 async fn write(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
-    // At version 1 the leader refuses the dialect of etcd, and tells how to raise the version.
-    let is_version_1 = session.service.node.state().cluster_version() == ClusterVersion::V1;
-    let dialect = match is_version_1 && encode::is_native(request) {
-        true => Dialect::Native,
-        false => Dialect::Etcd,
-    };
-    let mut responses = Responses::new(session, dialect);
+    let mut responses = Responses::new(session);
     let compacted = responses.read_past(request).await?;
     // A repetition after a compaction must be the same command, so under a key only the store judges the reads.
     let compacted = if session.key.is_some() { 0 } else { compacted };
-    let mut encoder = Encoder::new(dialect).compacted_up_to(compacted);
+    let encoder = Encoder::compacted_up_to(compacted);
     let parts = encoder.parts(request)?;
     let txn = encoder.translate(request, &parts)?;
-    let command = match dialect {
-        Dialect::Native => Command::Txn(txn),
-        Dialect::Etcd => Command::EtcdTxn(txn),
-    };
-    let (header, result) = run(session, &command).await?;
+    let (header, result) = run(session, &Command::EtcdTxn(txn)).await?;
     Ok(TxnResponse {
         header,
         ..responses.of(request, result).await?
@@ -127,7 +117,7 @@ pub(crate) fn encode_write(op: RequestOp) -> Option<Bytes> {
         success: vec![op],
         ..TxnRequest::default()
     };
-    Encoder::new(Dialect::Etcd).txn(&request).ok()
+    Encoder::default().txn(&request).ok()
 }
 
 /// Runs a native transaction.

@@ -1,9 +1,7 @@
 //! A transaction that cannot write. It needs no log entry: all its conditions and operations read one revision.
 
 use raftkv_etcd::messages::{self as etcd, RangeRequest, RangeResponse, ResponseOp, TxnRequest, TxnResponse};
-use raftkv_protocol::{
-    self as native, At, Command, Consistency, Dialect, Header, Keys, Revision, Shape, Test, Txn,
-};
+use raftkv_protocol::{self as native, At, Command, Consistency, Header, Keys, Revision, Shape, Test, Txn};
 use tokio::time::Instant;
 
 use super::encode::{Encoder, compare};
@@ -17,7 +15,7 @@ use crate::runtime::Reservation;
 
 pub(super) async fn read(session: &Session, request: &TxnRequest) -> Result<TxnResponse> {
     // Limits and permissions are those of a write: both branches count, whichever will run.
-    let encoded = Encoder::new(Dialect::Etcd).txn(request)?;
+    let encoded = Encoder::default().txn(request)?;
     let txn = Txn::decode(&encoded).expect("it was just encoded");
     let judge = session.preparing(&Command::EtcdTxn(txn))?;
     let reads = reads_of(request);
@@ -163,7 +161,7 @@ impl Attempt<'_> {
                 false => None,
             };
             let (now, bytes) = (self.now().await?, version.as_ref().map_or(0, Version::bytes));
-            let holds = match (compare(condition, Dialect::Etcd)?, version) {
+            let holds = match (compare(condition)?, version) {
                 (None, _) => true,
                 (
                     Some(native::Compare {

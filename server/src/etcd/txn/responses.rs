@@ -8,7 +8,7 @@ use raftkv_etcd::messages::{
     TxnResponse,
 };
 use raftkv_etcd::{Code, Status};
-use raftkv_protocol::{self as native, Branch, Dialect, OpResult, Revision, TxnResult, unwrap_omitted};
+use raftkv_protocol::{self as native, Branch, OpResult, Revision, TxnResult, unwrap_omitted};
 
 use super::omitted::Seen;
 use super::{Operation, op_header, reads_of};
@@ -21,7 +21,6 @@ use crate::runtime::Reservation;
 /// Builds the responses of the operations, in order.
 pub(super) struct Responses<'r> {
     session: &'r Session,
-    dialect: Dialect,
     /// Revisions before and after the transaction.
     before: Revision,
     after: Revision,
@@ -38,10 +37,9 @@ pub(super) struct Responses<'r> {
 }
 
 impl<'r> Responses<'r> {
-    pub(super) fn new(session: &'r Session, dialect: Dialect) -> Responses<'r> {
+    pub(super) fn new(session: &'r Session) -> Responses<'r> {
         Responses {
             session,
-            dialect,
             before: Revision(0),
             after: Revision(0),
             revision: Revision(0),
@@ -64,8 +62,8 @@ impl<'r> Responses<'r> {
             match Box::pin(self.read_locally(read)).await {
                 Ok(response) => drop(self.past.insert(address(read), response)),
                 // The store rejects the transaction if the branch of the read runs.
-                Err(status) if self.dialect == Dialect::Etcd && status == errors::FUTURE_REVISION => {}
-                Err(status) if self.dialect == Dialect::Etcd && status == errors::COMPACTED => {
+                Err(status) if status == errors::FUTURE_REVISION => {}
+                Err(status) if status == errors::COMPACTED => {
                     compacted = compacted.max(read.revision);
                 }
                 Err(status) => return Err(status),
@@ -128,9 +126,7 @@ impl<'r> Responses<'r> {
             let mut response = ResponseOp::default();
             match Operation::of(op)? {
                 Operation::Range(read) if read.revision > 0 => {
-                    if self.dialect == Dialect::Etcd {
-                        results.next();
-                    }
+                    results.next();
                     response.response_range = Some(Box::pin(self.of_past_read(read)).await?);
                 }
                 Operation::Txn(nested) => {

@@ -8,8 +8,8 @@ use raftkv_protocol::internal::{
     UndoSubject, undo_permission_check,
 };
 use raftkv_protocol::{
-    Answer, At, DiffPage, ErrorCode, Failure, Header, HistoryEpoch, HistoryRequest, HistorySubject, KeySpan,
-    Request, Revision, Revisions, UndoAction,
+    At, DiffPage, ErrorCode, Failure, Header, HistoryEpoch, HistoryRequest, HistorySubject, KeySpan, Request,
+    Revision, Revisions, UndoAction,
 };
 
 use super::cursor;
@@ -113,14 +113,11 @@ impl<'a> Call<'a> {
             let read = HistoryRequest::new(HistorySubject::Diff { span, from });
             api.admitted(Request::History(Box::new(read)))?;
         }
-        let (header, node) = match api.ask(Request::NodeInfo).await? {
-            (header, Answer::NodeInfo(node)) => (header, node),
-            (_, other) => return Err(unexpected(&other)),
-        };
+        let (header, _) = api.ask(Request::NodeInfo).await?;
         Ok(Call {
             api,
             reader,
-            capacity: UndoCapacity::new(node.cluster_version, api.limits),
+            capacity: UndoCapacity::new(api.limits),
             epoch: header.epoch,
             room: api.reservation(),
         })

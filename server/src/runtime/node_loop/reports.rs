@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use raftkv_protocol::{ClusterVersion, PeerMessage, RaftBody};
+use raftkv_protocol::{PeerMessage, RaftBody};
 use raftkv_raft::{Index, Time};
 use tracing::info;
 
@@ -113,11 +113,6 @@ impl NodeLoop {
         self.state.users.publish(&self.node, now);
         if let Some(file) = &self.context.access {
             self.node.note_access_file(file.checksum());
-        }
-        if let Some(file) = &self.context.access
-            && self.node.store().map(Store::cluster_version) > Some(ClusterVersion::V1)
-        {
-            file.share_leases();
         }
     }
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use raftkv_etcd::messages::*;
-use raftkv_etcd::{COMPACTED, Channel, Code, Status};
+use raftkv_etcd::{COMPACTED, Channel, Status};
 use raftkv_harness::{Deadline, Node, NodeFlags, PortBlock, block_on};
 use tokio::net::TcpStream;
 
@@ -333,9 +333,8 @@ fn records_beyond_the_limit_of_the_store_are_read_from_history() {
 }
 
 #[test]
-fn version_1_serves_what_a_native_transaction_can_express() {
+fn data_of_cluster_version_1_is_served_by_the_present_rules() {
     let (directory, ports) = (tempfile::tempdir().unwrap(), PortBlock::take().unwrap());
-    // The data of a release has cluster version 1.
     let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/released/5f48e0e.tar.gz");
     let unpacked = Command::new("tar")
         .args(["xzf", archive])
@@ -366,35 +365,17 @@ fn version_1_serves_what_a_native_transaction_can_express() {
             key: "a",
             ignore_value: true
         });
-        // This version ignores an idempotency key, and says so.
-        let etcd = etcd.with_key("the same");
-        let refusal = etcd.check_idempotency().await.unwrap_err();
-        assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
-        etcd.call::<Done>("KV/Put", touch.clone()).await.unwrap();
-        let guarded = |key| {
-            nested(message!(TxnRequest {
-                compare: [version(key, "", 0)]
-            }))
-        };
-        for ops in [vec![put(touch)], vec![set("a", ""), guarded("a")]] {
-            let status = etcd.transact(then(ops)).await.unwrap_err();
-            assert!(
-                status.code == Code::InvalidArgument
-                    && status.message.contains("kvctl cluster-version raise")
-            );
+        etcd.check_idempotency().await.unwrap();
+        // Version 1 had no idempotency keys, and no command that keeps a value.
+        let once = etcd.with_key("the same");
+        for _ in 0..2 {
+            once.transact(then([put(touch.clone())])).await.unwrap();
         }
         let past = read(RangeRequest {
             revision: old,
             ..get("a")
         });
-        let ops = [
-            set("a", "new"),
-            guarded("b"),
-            delete("b", ""),
-            delete("b", ""),
-            past,
-            read(get("a")),
-        ];
+        let ops = [set("a", "new"), past, read(get("a"))];
         let found = ranges(etcd.transact(then(ops)).await.unwrap());
         assert_eq!((found[0].kvs[0].version, found[1].kvs[0].version), (1, 3));
     });

@@ -123,7 +123,7 @@ fn undo_beside(cluster: &Cluster, force: Force, interfere: impl Fn(u32)) -> (Vec
         let differences = page.expect("read").expect("a page").differences;
         let subject = UndoSubject::between(KeySpan::all(), At::Revision(Revision(1)), None);
         let (apply, force) = (true, matches!(force, Force::Yes));
-        let capacity = UndoCapacity::new(None, Limits::default());
+        let capacity = UndoCapacity::new(Limits::default());
         let mut step = UndoStep::new(UndoOptions { apply, force }, capacity, &subject, &differences);
         let address = cluster.endpoints()[0].as_str().into();
         let mut connection = Connection::open(address, None, PATIENCE)
