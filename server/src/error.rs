@@ -16,8 +16,7 @@ use crate::store::StoreError;
 
 /// Error of a server, as one message for the operator.
 #[derive(Debug, Error)]
-#[allow(missing_docs)]
-pub enum ServerError {
+pub(crate) enum ServerError {
     /// Errors that are only visible once the data directory is open.
     #[error(transparent)]
     CommandLine(#[from] ConfigError),

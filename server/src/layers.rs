@@ -21,7 +21,7 @@ const CRATES: [(&str, Layers); 5] = [
 ];
 
 const SERVER: Layers = &[
-    &["commands"],
+    &["commands", "testing"],
     &["startup"],
     // Listeners.
     &["http", "native"],
@@ -178,7 +178,7 @@ fn a_forbidden_import_is_reported_with_file_and_line() {
             "native/accept.rs",
             "    super::super::http::bad_request();",
         ),
-        (SERVER, "config.rs", "use super::startup::Server;"),
+        (SERVER, "config.rs", "use super::startup::run;"),
         (SERVER, "config.rs", "use crate::ServerError;"),
         (SERVER, "new/mod.rs", ""),
         (LOG, "disk/mod.rs", "pub(in crate::log) use real::Real;"),

@@ -4,17 +4,15 @@
 mod targets;
 
 use fastrand::Rng;
-use raftkv_server::config::Config;
-use raftkv_server::disk::RealDisk;
-use raftkv_server::store::base::LsmBase;
+use raftkv_core::disk::RealDisk;
+use raftkv_core::store::base::{BaseConfig, LsmBase};
 
 /// Provides an empty store for a backup.
 fn with_store(restore: impl FnOnce(LsmBase, RealDisk)) {
     let directory = tempfile::tempdir().expect("a directory");
     let disk = RealDisk::open(directory.path()).expect("an empty directory");
-    let config = Config::local("n1", directory.path().to_owned());
     restore(
-        LsmBase::open(&directory.path().join("base"), &config.base).expect("a store"),
+        LsmBase::open(&directory.path().join("base"), &BaseConfig::default()).expect("a store"),
         disk,
     );
 }

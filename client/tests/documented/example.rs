@@ -3,18 +3,16 @@
 
 /// Server of one node with its own directory. Dropping it stops the server and removes the directory.
 struct Example {
-    server: Option<raftkv_server::ServerHandle>,
+    server: Option<raftkv_server::testing::TestServer>,
     _directory: tempfile::TempDir,
 }
 
 impl Example {
     fn start() -> Example {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let mut config = raftkv_server::config::Config::local("node1", directory.path().join("node1"));
-        // Log segments are preallocated, and an example needs little space.
-        config.log.segment_size_bytes = 1 << 20;
+        let server = raftkv_server::testing::TestServer::start(&directory.path().join("node1"), "", |_| {});
         Example {
-            server: Some(raftkv_server::Server::start(&config).expect("the server starts")),
+            server: Some(server.expect("the server starts")),
             _directory: directory,
         }
     }

@@ -1,8 +1,12 @@
 //! `server config`, `server completions` and `server man`.
 
 use std::io::{self, Write};
+use std::path::Path;
 
-use crate::config::{Config, Describe, Invocation, Setting, Source, grammar};
+use clap_complete::Shell;
+
+use super::ProgramError;
+use crate::config::{Flags, Setting, Source, grammar};
 use crate::error::ServerError;
 use crate::startup::{ServerSettings, check_settings};
 
@@ -12,59 +16,42 @@ const NEEDS_USERS: &str = "\
 # --tls-client-certificates required, or --trusted-network.
 ";
 
-/// Failure of a subcommand that describes the program or its settings.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DescribeError {
-    /// A node would not start with these settings.
-    #[error(transparent)]
-    Check(#[from] ServerError),
-    /// The output is incomplete.
-    #[error("failed to write the output: {0}")]
-    Output(#[from] io::Error),
-}
-
-/// Runs `server config`, `server completions` or `server man`.
+/// Runs `server config`.
 ///
 /// # Errors
-/// When `--check` finds an error, or the output can not be written.
-pub fn run_describe(describe: &Describe, invocation: &Invocation) -> Result<(), DescribeError> {
-    let program = invocation.program;
-    match describe {
-        Describe::Config { check } => {
-            let config = invocation.config();
-            let settings = invocation.settings.all.iter();
-            let lines: String = settings
-                .map(|setting| line(setting, config.as_ref().ok()))
-                .collect();
-            print(lines.as_bytes())?;
-            if *check {
-                let settings = config.and_then(|config| ServerSettings::new(&config, Some(invocation)));
-                if check_settings(&settings.map_err(ServerError::from)?)?.needs_users() {
-                    print(NEEDS_USERS.as_bytes())?;
-                }
-                print(b"# The settings are valid.\n")?;
-            }
+/// When the `check` finds an error, or the output can not be written.
+pub(super) fn print_settings(flags: &Flags, check: bool) -> Result<(), ProgramError> {
+    let settings = ServerSettings::new(flags);
+    let all = flags.sources.all.iter();
+    let lines: String = all.map(|setting| line(setting, settings.as_ref().ok())).collect();
+    print(lines.as_bytes())?;
+    if check {
+        if check_settings(&settings.map_err(ServerError::from)?)?.needs_users() {
+            print(NEEDS_USERS.as_bytes())?;
         }
-        Describe::Completions { shell } => {
-            let mut script = Vec::new();
-            clap_complete::generate(*shell, &mut grammar(program), program, &mut script);
-            print(&script)?;
-        }
-        Describe::Man { directory } => {
-            std::fs::create_dir_all(directory)?;
-            clap_mangen::generate_to(grammar(program), directory)?;
-        }
+        print(b"# The settings are valid.\n")?;
     }
     Ok(())
 }
 
+pub(super) fn print_completions(program: &'static str, shell: Shell) -> Result<(), ProgramError> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut grammar(program), program, &mut script);
+    print(&script)
+}
+
+pub(super) fn write_manual_pages(program: &'static str, directory: &Path) -> Result<(), ProgramError> {
+    std::fs::create_dir_all(directory)
+        .and_then(|()| clap_mangen::generate_to(grammar(program), directory))
+        .map_err(ProgramError::Output)
+}
+
 /// Formats a setting as a line of TOML with its source. Defaults are comments, so that a saved copy does not
 /// fix them.
-fn line(setting: &Setting, config: Option<&Config>) -> String {
+fn line(setting: &Setting, settings: Option<&ServerSettings>) -> String {
     let Setting { name, values, source } = setting;
     let text = (!values.is_empty()).then(|| setting.text());
-    let Some(text) = text.or_else(|| derived_default(name, config?)) else {
+    let Some(text) = text.or_else(|| derived_default(name, settings?)) else {
         return format!("# {name} is not set\n");
     };
     let is_integer = text.parse::<i64>().is_ok_and(|number| number.to_string() == text);
@@ -79,19 +66,21 @@ fn line(setting: &Setting, config: Option<&Config>) -> String {
 }
 
 /// Default that depends on other settings.
-fn derived_default(name: &str, config: &Config) -> Option<String> {
+fn derived_default(name: &str, settings: &ServerSettings) -> Option<String> {
     match name {
-        "listen" => Some(config.listen.to_string()),
-        "data-dir" => Some(config.data_dir.display().to_string()),
-        "tls-client-certificates" => Some(format!("{:?}", config.tls.as_ref()?.clients).to_lowercase()),
+        "listen" => Some(settings.network.listen().to_string()),
+        "data-dir" => Some(settings.storage.data_dir.display().to_string()),
+        "tls-client-certificates" => {
+            Some(format!("{:?}", settings.network.tls.as_ref()?.clients).to_lowercase())
+        }
         _ => None,
     }
 }
 
 /// Writes to standard output. A closed pipe is no error: the reader has seen enough.
-fn print(bytes: &[u8]) -> io::Result<()> {
+fn print(bytes: &[u8]) -> Result<(), ProgramError> {
     match io::stdout().write_all(bytes) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        outcome => outcome,
+        outcome => outcome.map_err(ProgramError::Output),
     }
 }

@@ -120,6 +120,7 @@ mod tests {
             http_port: None,
             port: None,
             data_dir: directory.to_owned(),
+            verbose: false,
         }
     }
 

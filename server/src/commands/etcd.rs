@@ -1,67 +1,42 @@
 //! `server etcd`: a node with the settings and the data directory of etcd.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use raftkv_protocol::{Address, NodeName};
 
 use super::etcd_directory::{Directories, former_members, lock};
 use super::etcd_import::Others;
-use super::etcd_member;
-use crate::config::{
-    Config, EtcdSettings, HostPort, InvalidEtcdSetting, Invocation, NetworkSettings, refuse_shared_addresses,
-};
+use super::{ProgramError, etcd_member};
+use crate::config::{EtcdSettings, HostPort, InvalidEtcdSetting, NetworkSettings, refuse_shared_addresses};
 use crate::data_directory::origin;
 use crate::error::ServerError;
-use crate::startup::{ServerSettings, etcd_data, run_with};
+use crate::startup::{self, ServerSettings, etcd_data};
 use crate::transport::PortTls;
-
-/// Failure of `server etcd`.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum EtcdError {
-    /// A setting does not suit a node without data.
-    #[error(transparent)]
-    Setting(#[from] InvalidEtcdSetting),
-    /// The data of etcd cannot be taken over.
-    #[error("{} cannot be imported: {source}", file.display())]
-    Import {
-        /// A file or directory of etcd.
-        file: PathBuf,
-        /// The cause, and its cure.
-        source: io::Error,
-    },
-    /// The server has not started, or has failed.
-    #[error(transparent)]
-    Server(#[from] ServerError),
-}
 
 /// Runs a server until it fails or a signal stops it gracefully.
 ///
 /// # Errors
 /// When it can not start, and when it fails.
-#[allow(clippy::needless_pass_by_value, reason = "the signature is released")]
-pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) -> Result<(), EtcdError> {
+pub(super) fn run_etcd(etcd: &EtcdSettings, mut settings: ServerSettings) -> Result<(), ProgramError> {
     for note in &etcd.notes {
         tracing::info!("{note}");
     }
     // The data directory is a subdirectory of etcd's, and the node has no peers yet.
-    let mut settings = ServerSettings::new(&config, Some(invocation)).map_err(ServerError::from)?;
     open_etcd_data(etcd, &mut settings)?;
-    let is_empty = !has_log(&config.data_dir);
-    let is_restored = is_restored(&config.data_dir) && !(etcd.is_existing && etcd.forces_new_cluster);
-    let network = &mut settings.network;
+    let (storage, network) = (&settings.storage, &mut settings.network);
+    let is_empty = !has_log(&storage.data_dir);
+    let is_restored = is_restored(&storage.data_dir) && !(etcd.is_existing && etcd.forces_new_cluster);
     let listed = etcd.initial_cluster().into_iter().flatten();
-    let others = listed.filter(|(name, _)| *name != config.name);
+    let others = listed.filter(|(name, _)| *name != storage.name);
     let others: Vec<_> = others
         .map(|(name, address)| (name, Address::from(&address)))
         .collect();
     if is_empty && network.endpoints.join.is_empty() {
-        use_initial_cluster(etcd, &config.name, network)?;
+        use_initial_cluster(etcd, &storage.name, network)?;
     } else if is_restored {
         // The other members may have restored the same file. A member starts with any list.
-        match use_initial_cluster(etcd, &config.name, network) {
+        match use_initial_cluster(etcd, &storage.name, network) {
             Ok(()) => network.peers.clone_from(&others),
             Err(error) => tracing::warn!("this restored node does not use its list of members: {error}"),
         }
@@ -70,18 +45,18 @@ pub fn run_etcd(invocation: &Invocation, etcd: &EtcdSettings, config: Config) ->
         network.contacts = others.iter().map(|(_, address)| address.clone()).collect();
         if is_restored || (is_empty && network.endpoints.join.is_empty()) {
             let is_listed =
-                |name: &NodeName| *name == config.name || others.iter().any(|(other, _)| other == name);
-            let former = former_members(&config.data_dir).into_iter();
+                |name: &NodeName| *name == storage.name || others.iter().any(|(other, _)| other == name);
+            let former = former_members(&storage.data_dir).into_iter();
             let unlisted = former.filter(|member| !is_listed(&member.name));
             network.contacts.extend(unlisted.map(|member| member.address));
         }
     }
     etcd_member::identify(&mut settings)?;
-    Ok(run_with(&settings)?)
+    Ok(startup::run(&settings)?)
 }
 
 /// Handles the files that are in etcd's directories. No port is bound yet.
-fn open_etcd_data(etcd: &EtcdSettings, settings: &mut ServerSettings) -> Result<(), EtcdError> {
+fn open_etcd_data(etcd: &EtcdSettings, settings: &mut ServerSettings) -> Result<(), ProgramError> {
     let (outer, own) = (&etcd.data_dir, &settings.storage.data_dir);
     if has_log(outer) {
         let (outer, own) = (outer.display(), own.display());
@@ -102,7 +77,7 @@ fn open_etcd_data(etcd: &EtcdSettings, settings: &mut ServerSettings) -> Result<
         Ok(())
     });
     prepared.map_err(|error| match error {
-        ServerError::Backup { file, source } => EtcdError::Import { file, source },
+        ServerError::Backup { file, source } => ProgramError::Import { file, source },
         other => other.into(),
     })?;
     if let Some(member) = newest {

@@ -1,15 +1,16 @@
-//! The subcommands of the program `server`, each in a file of its own. Their flags are in `config/flags.rs`.
+//! The subcommands of the program `server`, each in a file of its own. Their flags are in `config/subcommands.rs`.
 //!
 //! ```text
-//! describe.rs          `server config`, `completions` and `man`, defined in `config/invocation.rs`
+//! describe.rs          `server config`, `completions` and `man`
 //! dev.rs, dev_plan.rs  `server dev`: a local cluster
 //! etcd.rs              `server etcd`: a node with the settings of etcd, defined in `config/etcd.rs`
 //! etcd_directory/      its data directory: import, wipe and `--force-new-cluster`
 //! etcd_member.rs       the name and the address of that node
 //! ownership.rs         the owner of the files that root recovers or restores
+//! program.rs           selects the subcommand, and reports its failure
 //! recover.rs           `server recover`: a new cluster from the data directory of one node
 //! restore.rs           `server restore`: a new cluster from a backup
-//! resume.rs            `server resume`: lets a fenced node try again, defined in `config/invocation.rs`
+//! resume.rs            `server resume`: lets a fenced node try again
 //! ```
 
 mod describe;
@@ -20,28 +21,33 @@ mod etcd_directory;
 mod etcd_import;
 mod etcd_member;
 mod ownership;
+mod program;
 pub(crate) mod recover;
 mod restore;
 mod resume;
 
-pub use describe::{DescribeError, run_describe};
-pub use etcd::{EtcdError, run_etcd};
-pub use recover::{run_recover_with, run_salvage};
-pub use restore::{run_restore, run_restore_with};
-pub use resume::run_resume;
+use std::io;
+use std::path::PathBuf;
 
-use crate::config::{Command, Flags};
+pub use program::run_program;
+
+use crate::config::InvalidEtcdSetting;
 use crate::error::ServerError;
-use crate::recovery::Succession;
 
-/// Runs `server dev`, `server recover` or `server restore`.
-///
-/// # Errors
-/// When a node can not be started, or fails; when a data directory can not be recovered or restored.
-pub fn run_command(command: &Command, flags: &Flags) -> Result<(), ServerError> {
-    match command {
-        Command::Dev(dev) => dev::run_dev(dev, &flags.log),
-        Command::Recover(recover) => run_recover_with(recover, None, Succession::Superseding),
-        Command::Restore(restore) => run_restore(restore, &[]),
-    }
+/// Failure of the program.
+#[derive(Debug, thiserror::Error)]
+enum ProgramError {
+    /// The server has not started or has failed, or a subcommand cannot use a data directory.
+    #[error(transparent)]
+    Server(#[from] ServerError),
+    #[error(transparent)]
+    Clock(io::Error),
+    /// A setting of etcd does not suit a node without data.
+    #[error(transparent)]
+    EtcdSetting(#[from] InvalidEtcdSetting),
+    /// A file or directory of etcd cannot be taken over.
+    #[error("{} cannot be imported: {source}", file.display())]
+    Import { file: PathBuf, source: io::Error },
+    #[error("failed to write the output: {0}")]
+    Output(io::Error),
 }

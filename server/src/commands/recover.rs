@@ -60,23 +60,19 @@ enum OnDamage<'a> {
     Salvage(&'a [PathBuf]),
 }
 
-/// Runs `server recover --salvage`, which gives up what is damaged, and prints the result.
+/// Runs `server recover` and prints the result.
 ///
 /// # Errors
 /// When a server uses the directory, when it belongs to no member, or when the disk fails.
-pub fn run_salvage(flags: &RecoverFlags) -> Result<(), ServerError> {
-    run_recover_with(flags, Some(&[]), Succession::Superseding)
-}
-
-/// Runs the recovery and prints the result. A `salvage` also uses the intact data in the directories of these other nodes.
-/// Unstable.
-#[doc(hidden)]
-pub fn run_recover_with(
-    flags: &RecoverFlags,
-    salvage: Option<&[PathBuf]>,
-    succession: Succession,
-) -> Result<(), ServerError> {
-    let on_damage = salvage.map_or(OnDamage::Refuse, OnDamage::Salvage);
+pub(super) fn run_recover(flags: &RecoverFlags) -> Result<(), ServerError> {
+    let on_damage = match flags.salvage {
+        true => OnDamage::Salvage(&flags.with),
+        false => OnDamage::Refuse,
+    };
+    let succession = match flags.drill {
+        true => Succession::Independent,
+        false => Succession::Superseding,
+    };
     super::ownership::keeping_owner(&flags.data_dir, || {
         let report = recover_with(&flags.data_dir, LogConfig::default(), on_damage, succession)?;
         print(&report, succession);

@@ -20,7 +20,7 @@ use raftkv_protocol::{ClusterId, Member, NodeId};
 use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
 use super::recover::{begin_cluster, print_kind, random, this_moment};
-use crate::config::{Config, HostPort, RestoreFlags};
+use crate::config::{HostPort, RestoreFlags, default_data_dir};
 use crate::data_directory::origin;
 use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
@@ -35,39 +35,26 @@ use crate::store::history::History;
 use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
 use crate::store::{StoreNumber, make_current};
 
-/// Runs `server restore` and prints the result. `key_files` have the secret keys for an encrypted file. The new
-/// cluster fences no node of the old one.
+/// Runs `server restore` and prints the result.
 ///
 /// # Errors
 /// When the file is not a complete backup, when the directory is not empty, or when the disk fails.
-pub fn run_restore(flags: &RestoreFlags, key_files: &[PathBuf]) -> Result<(), ServerError> {
-    run_restore_with(flags, key_files, Succession::Independent)
+pub(super) fn run_restore(flags: &RestoreFlags) -> Result<(), ServerError> {
+    flags.check()?;
+    let directory = flags
+        .data_dir
+        .clone()
+        .unwrap_or_else(|| default_data_dir(&flags.id));
+    super::ownership::keeping_owner(&directory, || restore_and_print(flags, directory.clone()))
 }
 
-/// Like [`run_restore`], with the decision about the old cluster. Unstable.
-#[doc(hidden)]
-pub fn run_restore_with(
-    flags: &RestoreFlags,
-    key_files: &[PathBuf],
-    succession: Succession,
-) -> Result<(), ServerError> {
-    let directory = match &flags.data_dir {
-        Some(directory) => directory.clone(),
-        None => Config::default_data_dir(&flags.id),
+fn restore_and_print(flags: &RestoreFlags, directory: PathBuf) -> Result<(), ServerError> {
+    let succession = match flags.supersede {
+        true => Succession::Superseding,
+        false => Succession::Independent,
     };
-    super::ownership::keeping_owner(&directory, || {
-        restore_and_print(flags, key_files, directory.clone(), succession)
-    })
-}
-
-fn restore_and_print(
-    flags: &RestoreFlags,
-    key_files: &[PathBuf],
-    directory: PathBuf,
-    succession: Succession,
-) -> Result<(), ServerError> {
     let (NewCluster { begun, superseded }, is_of_etcd) =
-        restore((&flags.file, key_files), &flags.id, &directory, succession)?;
+        restore((&flags.file, &flags.key_file), &flags.id, &directory, succession)?;
     let BegunAnew {
         membership, revision, ..
     } = &begun;

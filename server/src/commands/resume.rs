@@ -21,12 +21,11 @@ const NO_NODE: &str = "it is not the data directory of a node; give the --data-d
 const FORMER_MACHINE: &str = "it is the former machine of a node that has moved, and lacks the writes since then. If the \
     moved node is lost, start this one with --join and an empty data directory, and run `kvctl member replace` with its name";
 
-/// Runs `server resume` and prints the result. Unstable.
+/// Runs `server resume` and prints the result.
 ///
 /// # Errors
 /// When the directory belongs to no node, when that node has moved, or when the disk fails.
-#[doc(hidden)]
-pub fn run_resume(directory: &Path) -> Result<(), ServerError> {
+pub(super) fn run_resume(directory: &Path) -> Result<(), ServerError> {
     etcd_data::check_subdirectory(directory)?;
     let was_fenced = lift_fence(directory).map_err(|source| DataDirectoryError::Io {
         action: "resuming the node in",

@@ -12,22 +12,22 @@ use super::ConfigError;
 /// A host (a name, or an IP address without brackets) and a port. The host is empty if only `:8080` was
 /// typed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostPort {
+pub(crate) struct HostPort {
     /// Name or IP address; empty: not given.
-    pub host: String,
+    pub(crate) host: String,
     /// Port number; 0: chosen by the system.
-    pub port: u16,
+    pub(crate) port: u16,
 }
 
 /// An argument that is not `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{0:?} is not an address: write HOST:PORT, such as 10.0.0.1:7000")]
-pub struct InvalidAddress(pub String);
+pub(crate) struct InvalidAddress(pub String);
 
 impl HostPort {
     /// The loopback address 127.0.0.1 with this port.
     #[must_use]
-    pub fn loopback(port: u16) -> HostPort {
+    pub(crate) fn loopback(port: u16) -> HostPort {
         HostPort {
             host: "127.0.0.1".into(),
             port,
@@ -36,7 +36,7 @@ impl HostPort {
 
     /// Fills in `host` if the address has none.
     #[must_use]
-    pub fn or(self, host: &str) -> HostPort {
+    pub(crate) fn or(self, host: &str) -> HostPort {
         if self.host.is_empty() {
             HostPort {
                 host: host.into(),
@@ -49,7 +49,7 @@ impl HostPort {
 
     /// Is the address reachable from this machine only?
     #[must_use]
-    pub fn is_loopback(&self) -> bool {
+    pub(crate) fn is_loopback(&self) -> bool {
         self.host == "localhost" || self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
@@ -68,7 +68,7 @@ impl HostPort {
 
     /// Is it the address of all interfaces? One can listen there, but not connect.
     #[must_use]
-    pub fn is_unspecified(&self) -> bool {
+    pub(crate) fn is_unspecified(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_unspecified())
     }
 

@@ -11,23 +11,22 @@ const MOST_DEFAULT_THREADS: usize = 16;
 /// Numbers of threads and connections.
 #[derive(Clone, Copy, Debug, Args)]
 #[command(next_help_heading = "Capacity")]
-#[non_exhaustive]
-pub struct CapacityFlags {
+pub(crate) struct CapacityFlags {
     /// Number of threads that serve the connections of clients, up to 1024. Default: one less than the
     /// available cores, at least 1 and at most 16
     #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::from(1..=1024))]
-    pub threads: Option<usize>,
+    pub(crate) threads: Option<usize>,
 
     /// Maximum number of clients' connections on the HTTP port, and on the native port. Default: as many as the
     /// limit of open files allows
     #[arg(long, value_name = "COUNT", value_parser = RangedU64ValueParser::<usize>::from(1..=100_000_000))]
-    pub max_connections: Option<usize>,
+    pub(crate) max_connections: Option<usize>,
 }
 
 impl CapacityFlags {
     /// Number of threads for work that can run in parallel. The default follows the available cores.
     #[must_use]
-    pub fn threads(&self) -> usize {
+    pub(crate) fn threads(&self) -> usize {
         self.threads.unwrap_or_else(|| default_threads(available_cores()))
     }
 }

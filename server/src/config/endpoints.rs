@@ -1,4 +1,4 @@
-//! Flags that take lists of addresses. [`Config`](super::Config) holds the first TCP address of each list.
+//! Flags that take lists of addresses.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -58,8 +58,9 @@ impl fmt::Display for Endpoint {
 }
 
 /// The complete lists, in the order of the flags.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(crate) struct Endpoints {
+    /// It is never empty.
     pub(crate) listen: Vec<HostPort>,
     pub(crate) http: Vec<Endpoint>,
     pub(crate) probes: Vec<Endpoint>,
@@ -153,8 +154,8 @@ pub(crate) fn tcp_url(has_tls: bool, address: &impl fmt::Display) -> String {
     format!("{}://{address}", if has_tls { "https" } else { "http" })
 }
 
-/// The endpoint that [`Config`](super::Config) holds.
-pub(crate) fn first_tcp(list: &[Endpoint]) -> Option<&Endpoint> {
+/// The endpoint of a list that others are told about.
+pub(super) fn first_tcp(list: &[Endpoint]) -> Option<&Endpoint> {
     list.iter().find(|endpoint| endpoint.tcp().is_some())
 }
 
@@ -210,7 +211,8 @@ fn member(text: &str) -> Result<HostPort, ConfigError> {
     Ok(join)
 }
 
-/// See [`Config::check_join`](super::Config::check_join).
+/// Rejects a `--join` address that is this node's own: it would send its join requests to itself for ever. Call it only
+/// for a node that is not a member yet: for a member `--join` has no effect, and all members may have the same flag.
 pub(crate) fn check_join(members: &[HostPort], own: &Address) -> Result<(), ConfigError> {
     match members.first() {
         Some(join) if members.iter().all(|member| Address::from(member) == *own) => {

@@ -21,8 +21,7 @@ fn container_advice() -> String {
 
 /// Missing, contradictory or malformed flags.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[allow(missing_docs)]
-pub enum ConfigError {
+pub(crate) enum ConfigError {
     #[error("--id is missing: give this node a name, such as `server --id node1 --http :8080`")]
     NoId,
     #[error(

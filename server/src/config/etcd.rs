@@ -31,7 +31,7 @@ use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
 use raftkv_protocol::NodeName;
 
-use super::{EtcdMetrics, Settings, Variables, hide_passwords};
+use super::{EtcdMetrics, Sources, Variables, hide_passwords};
 pub(crate) use ports::{EtcdPorts, SelfSigned};
 
 /// Name of the program and of the subcommand.
@@ -47,22 +47,21 @@ const ABOUT: &str = "Run a node with the flags, ETCD_* variables and YAML file o
 /// A setting of etcd that is invalid or not supported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct InvalidEtcdSetting(pub(crate) String);
+pub(crate) struct InvalidEtcdSetting(pub(crate) String);
 
 /// The settings of etcd that have no equivalent among the flags.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct EtcdSettings {
+pub(crate) struct EtcdSettings {
     /// etcd's `--data-dir`.
-    pub data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// etcd's `--wal-dir`.
-    pub wal_dir: Option<PathBuf>,
+    pub(crate) wal_dir: Option<PathBuf>,
     /// `--initial-cluster-state` is `existing`.
-    pub is_existing: bool,
+    pub(crate) is_existing: bool,
     /// `--force-new-cluster` is set.
     pub(crate) forces_new_cluster: bool,
     /// One line for each setting that has no effect.
-    pub notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
     /// No setting names a usable peer URL, so a member keeps the one that it has.
     pub(crate) keeps_address: bool,
     /// The URLs of `--initial-advertise-peer-urls`.
@@ -106,7 +105,7 @@ pub(super) fn arguments(all: &[OsString]) -> Option<&[OsString]> {
 pub(super) fn read(
     arguments: &[OsString],
     variables: &Variables,
-) -> Result<(Settings, EtcdSettings), clap::Error> {
+) -> Result<(Sources, EtcdSettings), clap::Error> {
     let invalid = |error: &dyn std::error::Error| {
         clap::Error::raw(ErrorKind::InvalidValue, hide_passwords(&format!("{error}\n")))
     };
@@ -114,7 +113,7 @@ pub(super) fn read(
     let mut given = sources::merge(flags, variables).map_err(|error| invalid(&error))?;
     given.system_authorities = ports::system_authorities(variables);
     let translation = translate::translate(given).map_err(|error| invalid(&error))?;
-    let settings = Settings::of_etcd(translation.settings, translation.defaults, variables);
+    let settings = Sources::of_etcd(translation.settings, translation.defaults, variables);
     let mut settings = settings.map_err(|error| invalid(&error))?;
     settings.warnings.extend(translation.warnings);
     Ok((settings, translation.rest))

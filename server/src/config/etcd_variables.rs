@@ -1,7 +1,7 @@
 //! Variables with which etcd protects its ports. They have no effect here, so they prevent the start.
 
 use super::Variables;
-use super::settings::{SettingsError, Source};
+use super::sources::{SettingsError, Source};
 
 const USERS: &str = "enable users with `kvctl auth setup`";
 

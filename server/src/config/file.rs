@@ -10,7 +10,7 @@ use clap::error::ContextKind;
 use clap::{Arg, ArgAction, ValueHint};
 use toml::de::{DeArray, DeTable, DeValue};
 
-use super::settings::{self, Setting, SettingsError, Source, name_of};
+use super::sources::{self, Setting, SettingsError, Source, name_of};
 
 const MAX_BYTES: u64 = 1 << 20;
 
@@ -97,7 +97,7 @@ fn values(definition: &Arg, value: &DeValue<'_>, directory: &Path) -> Result<Vec
 }
 
 fn unknown_key(key: &str) -> String {
-    let error = settings::parse([format!("--{key}").into()]).err();
+    let error = sources::parse([format!("--{key}").into()]).err();
     match error
         .as_ref()
         .and_then(|error| error.get(ContextKind::SuggestedArg))

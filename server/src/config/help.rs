@@ -27,11 +27,11 @@ pub(super) const ETCD: HelpLayout = HelpLayout {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Invocation, Variables, etcd, grammar};
+    use crate::config::{Flags, Variables, etcd, grammar};
 
     fn help(line: &str) -> String {
         let line = line.split(' ').map(Into::into).collect();
-        let error = Invocation::read(line, &Variables::new()).expect_err("the help");
+        let error = Flags::read(line, &Variables::new()).expect_err("the help");
         assert_eq!(error.exit_code(), 0, "{error}");
         error.to_string()
     }

@@ -1,5 +1,4 @@
-//! Flags that select the certificates of nodes and refine TLS. They are no part of [`Flags`](super::Flags) and
-//! [`Config`](super::Config), because a new field would break the programs that construct those.
+//! Flags that select the certificates of nodes and refine TLS.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,49 +11,48 @@ use super::endpoints::Endpoints;
 use super::{ConfigError, EtcdPorts, NetworkSettings};
 
 /// Certificates that identify nodes. The default is those of members and joining nodes.
-#[derive(Clone, Debug, Default, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "TLS")]
-#[non_exhaustive]
-pub struct NodeTrustFlags {
+pub(crate) struct NodeTrustFlags {
     /// Certificate authorities that sign only nodes (PEM), including --tls-peer-cert or else --tls-cert.
     /// Certificates of --tls-ca are then never nodes.
     #[arg(long, value_name = "FILE")]
-    pub tls_peer_ca: Option<PathBuf>,
+    pub(crate) tls_peer_ca: Option<PathBuf>,
 
     /// Common names in the certificates of all nodes, separated by commas; a final * matches any ending.
     /// Default: the certificates of members and joining nodes
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
-    pub tls_node_names: Vec<String>,
+    pub(crate) tls_node_names: Vec<String>,
 
     /// Separate certificate for the port of --listen and for connections to other nodes (PEM). --tls-cert then
     /// serves only --http, where no certificate has the rights of a node.
     #[arg(long, value_name = "FILE")]
-    pub tls_peer_cert: Option<PathBuf>,
+    pub(crate) tls_peer_cert: Option<PathBuf>,
 
     /// Private key of --tls-peer-cert (PEM).
     #[arg(long, value_name = "FILE")]
-    pub tls_peer_key: Option<PathBuf>,
+    pub(crate) tls_peer_key: Option<PathBuf>,
 
     /// Certificate revocation lists for the port of --tls-peer-cert (PEM), one for each authority.
     #[arg(long, value_name = "FILE")]
-    pub tls_peer_crl: Option<PathBuf>,
+    pub(crate) tls_peer_crl: Option<PathBuf>,
 
     /// With off, --tls-cert serves only --http, and the port of --listen has no TLS. Default: on
     #[arg(long, value_enum, value_name = "SWITCH")]
-    pub tls_peers: Option<Switch>,
+    pub(crate) tls_peers: Option<Switch>,
 
     /// Whether the common name of a client's certificate is its user name. Default: on
     #[arg(long, value_enum, value_name = "SWITCH")]
-    pub tls_certificate_users: Option<Switch>,
+    pub(crate) tls_certificate_users: Option<Switch>,
 
     /// Lowest version of TLS at --http. The port of --listen always uses 1.3. Default: 1.2
     #[arg(long, value_enum, value_name = "VERSION")]
-    pub tls_min_version: Option<TlsVersion>,
+    pub(crate) tls_min_version: Option<TlsVersion>,
 
     /// Cipher suites of TLS 1.2 to allow at --http, by their IANA names and separated by commas. Default: those
     /// with ECDHE and AES-GCM or ChaCha20, which are all that raftkv has
     #[arg(long, value_name = "LIST", value_delimiter = ',', value_parser = NonEmptyStringValueParser::new())]
-    pub tls_cipher_suites: Vec<String>,
+    pub(crate) tls_cipher_suites: Vec<String>,
 
     /// Trust everybody who can reach this node. Without this flag, an address of --listen or --http beyond loopback
     /// needs TLS, and also required client certificates, --access or the users of `kvctl auth setup`. As a variable
@@ -70,7 +68,7 @@ pub struct NodeTrustFlags {
         default_missing_value = "true",
         hide_possible_values = true
     )]
-    pub trusted_network: bool,
+    pub(crate) trusted_network: bool,
 
     /// Further rules of `server etcd`; `None`: the program runs with its own flags.
     #[arg(skip)]
@@ -79,17 +77,14 @@ pub struct NodeTrustFlags {
 
 /// Value of a flag that turns something on or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[allow(missing_docs)]
-pub enum Switch {
+pub(crate) enum Switch {
     On,
     Off,
 }
 
 /// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[allow(missing_docs)]
-#[non_exhaustive]
-pub enum TlsVersion {
+pub(crate) enum TlsVersion {
     #[value(name = "1.2")]
     V1_2,
     #[value(name = "1.3")]

@@ -89,12 +89,12 @@ mod tests {
     fn a_list_can_have_spaces_and_all_addresses_get_a_warning() {
         let read = |list: &str| {
             let arguments = ["server", "--id", "n1", "--trusted-proxies", list];
-            crate::config::Invocation::read(arguments.map(Into::into).to_vec(), &Default::default()).unwrap()
+            crate::config::Flags::read(arguments.map(Into::into).to_vec(), &Default::default()).unwrap()
         };
         let spaced = read("10.0.0.9, 10.1.0.0/24");
-        assert!(spaced.proxies.trusts([10, 1, 0, 7].into()) && spaced.settings.warnings.is_empty());
+        assert!(spaced.proxies.trusts([10, 1, 0, 7].into()) && spaced.sources.warnings.is_empty());
         for all in ["0.0.0.0/0", "::/0"] {
-            assert!(read(&format!("10.0.0.9,{all}")).settings.warnings[0].contains(all));
+            assert!(read(&format!("10.0.0.9,{all}")).sources.warnings[0].contains(all));
         }
     }
 

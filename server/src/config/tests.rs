@@ -1,4 +1,18 @@
+use std::path::PathBuf;
+
+use raftkv_protocol::{Address, NodeName};
+use raftkv_tls::ClientCertificates;
+
+use super::endpoints::check_join;
 use super::*;
+
+fn parse(words: impl IntoIterator<Item = std::ffi::OsString>) -> Result<Flags, clap::Error> {
+    Flags::read(words.into_iter().collect(), &Variables::new())
+}
+
+fn network(flags: &Flags) -> Result<NetworkSettings, ConfigError> {
+    NetworkSettings::new(flags, &flags.name()?)
+}
 
 fn flags(line: &str) -> Flags {
     try_flags(line).unwrap_or_else(|error| panic!("{line}: {error}"))
@@ -9,11 +23,11 @@ fn try_flags(line: &str) -> Result<Flags, clap::Error> {
     parse(words.map(Into::into))
 }
 
-fn config(line: &str) -> Result<Config, ConfigError> {
-    Config::from_flags(&flags(line))
+fn config(line: &str) -> Result<NetworkSettings, ConfigError> {
+    network(&flags(line))
 }
 
-fn peers(config: &Config) -> Vec<String> {
+fn peers(config: &NetworkSettings) -> Vec<String> {
     let show = |(name, address): &(NodeName, Address)| format!("{name}={address}");
     config.peers.iter().map(show).collect()
 }
@@ -64,17 +78,44 @@ fn a_flag_that_is_not_known_is_shown_whole() {
 #[test]
 fn a_peers_list_from_an_unset_variable_is_no_cluster_of_one() {
     let words = ["server", "--id", "node1", "--peers", ""].map(Into::into);
-    let error = Config::from_flags(&parse(words).expect("flags")).expect_err("nobody is named");
+    let error = network(&parse(words).expect("flags")).expect_err("nobody is named");
     assert_eq!(error, ConfigError::NoPeers);
+}
+
+#[test]
+fn times_can_have_a_unit() {
+    let flags = flags("--history-seconds 24h --election-timeout-ms 2s --scrub-hours 2d");
+    assert_eq!(
+        (flags.storage.history_seconds, flags.election_timeout_ms),
+        (86_400, 2000)
+    );
+    assert_eq!(Ok(flags.storage.scrub_hours), "48".parse());
+}
+
+#[test]
+fn access_rules_without_tls_need_a_native_port_on_loopback() {
+    let error = config("--id a --access rules --listen 0.0.0.0:1").unwrap_err();
+    assert_eq!(error, ConfigError::AccessWithoutAuthority);
+}
+
+#[test]
+fn the_help_lists_the_subcommands_that_only_describe_last() {
+    let help = try_flags("--help").unwrap_err().to_string();
+    let names = "dev recover restore resume etcd config completions help".split(' ');
+    assert!(
+        names
+            .map(|name| help.find(&format!("\n  {name} ")).expect(name))
+            .is_sorted(),
+        "{help}"
+    );
 }
 
 #[test]
 fn the_three_terminals_find_each_other() {
     let config = config("-id node1 -http :8080 -peers node2,node3").unwrap();
-    assert_eq!(config.listen, HostPort::loopback(7001));
-    assert_eq!(config.http, Some(HostPort::loopback(8080)));
+    assert_eq!(config.listen(), &HostPort::loopback(7001));
+    assert_eq!(config.http(), Some(&HostPort::loopback(8080)));
     assert_eq!(peers(&config), ["node2=127.0.0.1:7002", "node3=127.0.0.1:7003"]);
-    assert_eq!(config.data_dir, PathBuf::from("data/node1"));
 }
 
 #[test]
@@ -82,9 +123,9 @@ fn explicit_addresses_are_honoured() {
     let line =
         "--id n1 --http 10.0.0.1:8080 --listen 10.0.0.1:7000 --peers n3=10.0.0.3:7000 --peers n2=[::1]:7000";
     let config = config(line).unwrap();
-    assert_eq!(config.listen.to_string(), "10.0.0.1:7000");
+    assert_eq!(config.listen().to_string(), "10.0.0.1:7000");
     assert_eq!(peers(&config), ["n2=[::1]:7000", "n3=10.0.0.3:7000"]);
-    assert!(!config.listen.is_loopback());
+    assert!(!config.listen().is_loopback());
 }
 
 #[test]
@@ -168,8 +209,10 @@ fn a_port_alone_is_proposed_only_where_it_means_something() {
 fn what_is_restored_has_a_name_that_a_server_takes() {
     let check = |id: &str| {
         let words = ["server", "restore", "file", "--id", id].map(Into::into);
-        let command = parse(words).expect("flags").command.expect("a command");
-        command.check()
+        let Some(Command::Restore(restore)) = parse(words).expect("flags").command else {
+            panic!("not the restore command");
+        };
+        restore.check()
     };
     assert_eq!(check("n1"), Ok(()));
     let name = "a b".to_owned();
@@ -181,7 +224,7 @@ fn all_interfaces_with_an_advertised_address_work() {
     let config =
         config("--id n1 --listen 0.0.0.0:7000 --advertise n1.example:7000 --peers n2=n2.example:7000")
             .unwrap();
-    assert!(config.listen.is_unspecified());
+    assert!(config.listen().is_unspecified());
     assert_eq!(config.advertise.unwrap().to_string(), "n1.example:7000");
 }
 
@@ -223,9 +266,9 @@ fn who_must_have_a_certificate_follows_from_the_authority_unless_said() {
 fn an_address_without_a_host_is_wide_only_within_tls() {
     for (tls, host) in [("", "127.0.0.1"), ("--tls-cert c --tls-key k", "[::]")] {
         let config = config(&format!("--id node1 --http :8080 --probes :8081 {tls}")).unwrap();
-        assert_eq!(config.http.unwrap().to_string(), format!("{host}:8080"));
-        assert_eq!(config.probes.unwrap().to_string(), format!("{host}:8081"));
-        assert_eq!(config.listen.to_string(), "127.0.0.1:7001");
+        assert_eq!(config.http().unwrap().to_string(), format!("{host}:8080"));
+        assert_eq!(config.endpoints.probes[0].to_string(), format!("{host}:8081"));
+        assert_eq!(config.listen().to_string(), "127.0.0.1:7001");
     }
     let error =
         config("--id node1 --listen :7001 --tls-cert c --tls-key k").expect_err("nobody can connect to it");
@@ -237,8 +280,9 @@ fn other_nodes_are_named_alike_in_all_flags() {
     let join = |text: &str| {
         config(&format!("--id node1 --join {text}"))
             .unwrap()
+            .endpoints
             .join
-            .unwrap()
+            .remove(0)
     };
     let peer = |text: &str| peers(&config(&format!("--id node1 --peers b={text}")).unwrap()).remove(0);
     for (short, whole) in [
@@ -262,8 +306,11 @@ fn own_address_to_join_is_refused_only_for_a_node_that_is_in_no_cluster() {
     let config = config("--id node1 --join 127.0.0.1:7001").unwrap();
     let own = Address::from("127.0.0.1:7001");
     assert!(matches!(
-        config.check_join(&own),
+        check_join(&config.endpoints.join, &own),
         Err(ConfigError::UselessJoin { .. })
     ));
-    assert_eq!(config.check_join(&Address::from("127.0.0.1:7002")), Ok(()));
+    assert_eq!(
+        check_join(&config.endpoints.join, &Address::from("127.0.0.1:7002")),
+        Ok(())
+    );
 }

@@ -42,8 +42,6 @@ impl AllowedHosts {
         let urls = lists.http.iter().chain(&lists.advertise_http);
         let own = urls
             .filter_map(Endpoint::tcp)
-            .chain(&network.http)
-            .chain(&network.advertise_http)
             .chain([network.own_address()])
             .map(|address| address.host.trim_end_matches('.').to_owned());
         // Clients in a network call etcd by any name, and its flags must keep working.

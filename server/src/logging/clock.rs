@@ -10,8 +10,7 @@ const END: Duration = Duration::from_secs(253_402_300_800);
 ///
 /// # Errors
 /// Tells the operator to set the clock.
-#[doc(hidden)]
-pub fn check_system_clock() -> io::Result<()> {
+pub(crate) fn check_system_clock() -> io::Result<()> {
     let time = match SystemTime::UNIX_EPOCH.elapsed() {
         Err(_) => "before 1970",
         Ok(since_1970) if since_1970 >= END => "after 9999",

@@ -19,7 +19,7 @@ pub(crate) fn tell(line: fmt::Arguments<'_>) {
 }
 
 /// Writes a line to standard error, after the queued log lines.
-pub fn complain(line: fmt::Arguments<'_>) {
+pub(crate) fn complain(line: fmt::Arguments<'_>) {
     match log_lines::begun() {
         Some(lines) => lines.put(format!("{line}\n").as_bytes()),
         None => write_error(line),
@@ -32,14 +32,13 @@ pub(crate) fn write_error(line: fmt::Arguments<'_>) {
 }
 
 /// Waits until the log lines are written, for a second at most. For programs that are about to end.
-pub fn flush_logging() {
+pub(crate) fn flush_logging() {
     if let Some(lines) = log_lines::begun() {
         lines.flush(LAST_WORDS);
     }
 }
 
-/// Makes a panic of any thread end this process at once, after the panic's own message. Only for programs: an
-/// embedding program makes its own choice.
+/// Makes a panic of any thread end this process at once, after the panic's own message.
 ///
 /// A panic means that the state of this process is wrong. Without this function it would end only one thread
 /// or task, and leave a node that looks alive to peers and clients but, for example, never writes its log

@@ -16,9 +16,9 @@ mod log_lines;
 mod setup;
 
 pub(crate) use bounded::BoundedLines;
-pub use clock::check_system_clock;
-pub use console::{complain, end_process_on_panic, flush_logging};
-pub(crate) use console::{tell, write_error};
+pub(crate) use clock::check_system_clock;
+pub use console::end_process_on_panic;
+pub(crate) use console::{flush_logging, tell, write_error};
 pub(crate) use escape::excerpt;
 pub(crate) use log_lines::dropped_log_lines;
-pub use setup::{init_logging, log_last_words, name_log_lines};
+pub(crate) use setup::{init_logging, log_last_words, name_log_lines};

@@ -14,7 +14,7 @@ use crate::config::{LogFlags, LogFormat, LogLevel};
 /// Sends the log lines of this process to standard error. Has no effect if logging is already set up.
 ///
 /// A separate thread writes them. If their reader does not keep up, lines are dropped and counted.
-pub fn init_logging(flags: &LogFlags) {
+pub(crate) fn init_logging(flags: &LogFlags) {
     let level = match flags.log_level {
         LogLevel::Error => LevelFilter::ERROR,
         LogLevel::Warn => LevelFilter::WARN,
@@ -44,19 +44,19 @@ pub fn init_logging(flags: &LogFlags) {
             .map_event_format(Escaped)
             .try_init(),
     };
-    // An embedding program may have its own logging, which is kept.
+    // It fails only if logging is set up already.
     drop(started);
 }
 
 /// Adds the field `node` with this name to each JSON line of this process. For processes that run one node.
-pub fn name_log_lines(node: &raftkv_protocol::NodeName) {
+pub(crate) fn name_log_lines(node: &raftkv_protocol::NodeName) {
     if let Some(lines) = log_lines::begun() {
         lines.name_node(&node.0);
     }
 }
 
 /// Reports the reason for the end of the process, in the format of the log lines.
-pub fn log_last_words(flags: &LogFlags, reason: fmt::Arguments<'_>) {
+pub(crate) fn log_last_words(flags: &LogFlags, reason: fmt::Arguments<'_>) {
     match flags.log_format {
         LogFormat::Text => complain(format_args!("server: {}", indented(&reason.to_string()))),
         LogFormat::Json => tracing::error!("{reason}"),

@@ -22,7 +22,7 @@ impl ServerError {
     /// Says which data is affected, and how a single node is cured, or what can cause a lack of space; `None`: the cause is
     /// neither a damaged file nor a lack of space.
     #[must_use]
-    pub fn advice(&self) -> Option<String> {
+    pub(crate) fn advice(&self) -> Option<String> {
         if self.lacks_space() {
             return Some(format!(
                 "The volume may lack something other than free space. {OTHER_LIMITS}"

@@ -14,10 +14,8 @@ use crate::transport::{Authentication, Exposure, PortTls, Reachable};
 pub(super) fn checked(settings: &ServerSettings, tls: &PortTls) -> Result<Exposure, ConfigError> {
     let network = &settings.network;
     let addresses = reachable(network, tls);
-    // Such an address counts as the switch in etcd's flags, which must keep working, and in the `Config` of an embedding
-    // program, which cannot have the switch.
-    let is_embedded = network.endpoints.listen.is_empty();
-    let is_chosen = (network.trust.etcd.is_some() || is_embedded) && !addresses.is_empty();
+    // Such an address counts as the switch in etcd's flags, which must keep working.
+    let is_chosen = network.trust.etcd.is_some() && !addresses.is_empty();
     let exposure = Exposure {
         addresses,
         has_access_file: network.access_file.is_some(),
@@ -40,14 +38,10 @@ fn is_unused(directory: &Path) -> bool {
 
 fn reachable(network: &NetworkSettings, tls: &PortTls) -> Vec<Reachable> {
     let (endpoints, has_certificate) = (&network.endpoints, tls.clients.is_some());
-    let further = endpoints.listen.iter().skip(1);
-    let native = [&network.listen].into_iter().chain(further);
+    let native = endpoints.listen.iter();
     let native = native.map(|address| ("--listen", address, tls.of_native_port()));
-    let listed = endpoints.http.iter();
-    let listed = listed.filter_map(|endpoint| Some((endpoint.tcp()?, endpoint.has_tls)));
-    // An embedding program has no lists.
-    let only = network.http.iter().filter(|_| endpoints.http.is_empty());
-    let http = listed.chain(only.map(|address| (address, None)));
+    let http = endpoints.http.iter();
+    let http = http.filter_map(|endpoint| Some((endpoint.tcp()?, endpoint.has_tls)));
     let http = http.map(|(address, has_tls)| {
         (
             "--http",

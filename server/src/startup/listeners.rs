@@ -1,70 +1,116 @@
-//! Listening sockets of a server, bound before everything else.
+//! Listening sockets of a server.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::unix::fs::FileTypeExt;
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
 
 use raftkv_tls::ClientCertificates;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::ServerSettings;
-use super::more_listeners::AllListeners;
 use super::storage::full_path;
-use crate::config::{Config, HostPort, NetworkSettings};
+use crate::config::HostPort;
+use crate::config::endpoints::{Endpoint, Endpoints, SocketName};
+use crate::disk::DataDirectoryError;
 use crate::error::ServerError;
+use crate::http::{Bound, HttpSocket};
 use crate::transport::PortTls;
 
 /// Maximum number of connections that wait to be accepted. With a short queue, simultaneous clients lose
 /// their first packet and retry a second later. The system may enforce a lower limit (`net.core.somaxconn`).
 const QUEUE: i32 = 4096;
 
-/// Bound sockets. An embedding program may provide its own.
-#[derive(Debug)]
-pub struct Listeners {
-    /// Socket for peers and native clients.
-    pub native: TcpListener,
-    /// Socket for the HTTP API, if enabled.
-    pub http: Option<TcpListener>,
-    /// Socket for probes and metrics only, without TLS, if enabled.
-    pub probes: Option<TcpListener>,
+/// The sockets of the three ports: one for each of their addresses.
+pub(super) struct Listeners {
+    pub(super) native: Vec<TcpListener>,
+    pub(super) http: Vec<HttpSocket>,
+    pub(super) probes: Vec<HttpSocket>,
+    pub(super) first: FirstAddresses,
+}
+
+/// The first TCP address of each port, with the number that the system may have chosen.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstAddresses {
+    pub(crate) native: SocketAddr,
+    pub(crate) http: Option<SocketAddr>,
+    pub(crate) probes: Option<SocketAddr>,
 }
 
 impl Listeners {
-    /// Binds the configured addresses.
-    ///
     /// # Errors
     /// When a port is taken, or an address does not belong to this machine.
-    pub fn bind(config: &Config) -> Result<Listeners, ServerError> {
-        Listeners::of(&ServerSettings::new(config, None)?.network)
-    }
-
-    pub(super) fn of(network: &NetworkSettings) -> Result<Listeners, ServerError> {
-        let perhaps = |flag, address: &Option<HostPort>| {
-            let address = address.as_ref();
-            address.map(|address| bind(flag, address)).transpose()
+    pub(super) fn bind(endpoints: &Endpoints, tls: &PortTls) -> Result<Listeners, ServerError> {
+        let native = endpoints.listen.iter().map(|address| bind("--listen", address));
+        let mut native: Vec<TcpListener> = native.collect::<Result<_, _>>()?;
+        let http = sockets("--http", &endpoints.http, tls.clients.is_some())?;
+        let probes = sockets("--probes", &endpoints.probes, false)?;
+        let first = FirstAddresses {
+            native: native[0].local_addr().map_err(ServerError::Threads)?,
+            http: first_address(&http)?,
+            probes: first_address(&probes)?,
         };
+        if tls.etcd.has_no_peer_port {
+            native.clear();
+        }
         Ok(Listeners {
-            native: bind("--listen", &network.listen)?,
-            http: perhaps("--http", &network.http)?,
-            probes: perhaps("--probes", &network.probes)?,
+            native,
+            http,
+            probes,
+            first,
         })
-    }
-
-    pub(super) fn native_address(&self) -> Result<SocketAddr, ServerError> {
-        self.native.local_addr().map_err(ServerError::Threads)
-    }
-
-    pub(super) fn http_address(&self) -> Result<Option<SocketAddr>, ServerError> {
-        address_of(self.http.as_ref())
-    }
-
-    pub(super) fn probes_address(&self) -> Result<Option<SocketAddr>, ServerError> {
-        address_of(self.probes.as_ref())
     }
 }
 
-fn address_of(listener: Option<&TcpListener>) -> Result<Option<SocketAddr>, ServerError> {
-    let address = listener.map(TcpListener::local_addr).transpose();
-    address.map_err(ServerError::Threads)
+fn first_address(sockets: &[HttpSocket]) -> Result<Option<SocketAddr>, ServerError> {
+    let first = sockets.iter().find_map(|socket| match &socket.bound {
+        Bound::Tcp(listener) => Some(listener.local_addr()),
+        Bound::Unix(_) => None,
+    });
+    first.transpose().map_err(ServerError::Threads)
+}
+
+/// `has_tls` is the default for addresses without a scheme.
+fn sockets(
+    flag: &'static str,
+    endpoints: &[Endpoint],
+    has_tls: bool,
+) -> Result<Vec<HttpSocket>, ServerError> {
+    let mut sockets = Vec::new();
+    for endpoint in endpoints {
+        let bound = match &endpoint.socket {
+            SocketName::Tcp(address) => Bound::Tcp(bind(flag, address)?),
+            SocketName::Unix(path) => {
+                Bound::Unix(bind_unix(path).map_err(|source| DataDirectoryError::Io {
+                    action: "listening on the unix socket",
+                    path: path.clone(),
+                    source,
+                })?)
+            }
+        };
+        if !sockets.is_empty() || endpoint.tcp().is_none() {
+            tracing::info!(flag, address = %endpoint, "listening on a further address");
+        }
+        sockets.push(HttpSocket {
+            bound,
+            has_tls: endpoint.has_tls.unwrap_or(has_tls),
+        });
+    }
+    Ok(sockets)
+}
+
+/// Replaces the socket of a process that has ended, but never one in use or another kind of file.
+fn bind_unix(path: &Path) -> io::Result<UnixListener> {
+    let is_socket = path
+        .symlink_metadata()
+        .is_ok_and(|file| file.file_type().is_socket());
+    if is_socket
+        && UnixStream::connect(path).is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    {
+        std::fs::remove_file(path)?;
+    }
+    UnixListener::bind(path)
 }
 
 pub(crate) fn bind(flag: &'static str, address: &HostPort) -> Result<TcpListener, ServerError> {
@@ -121,13 +167,8 @@ fn listen_at(bound: SocketAddr) -> io::Result<TcpListener> {
 }
 
 /// Logs who can reach the server, because the defaults may be unexpected.
-pub(super) fn announce(
-    settings: &ServerSettings,
-    native: SocketAddr,
-    http: Option<SocketAddr>,
-    probes: Option<SocketAddr>,
-    (all, tls): (&AllListeners, &PortTls),
-) {
+pub(super) fn announce(settings: &ServerSettings, all: &Listeners, tls: &PortTls) {
+    let FirstAddresses { native, http, probes } = all.first;
     let (name, network) = (&settings.storage.name, &settings.network);
     let data = full_path(&settings.storage.data_dir);
     match http {
@@ -153,7 +194,7 @@ pub(super) fn announce(
         Some(tls) if tls.clients == ClientCertificates::Required => {
             tracing::info!("connections use TLS and require a certificate of the authority");
         }
-        Some(tls) if tls.access.is_some() => {
+        Some(_) if network.access_file.is_some() => {
             tracing::info!("connections use TLS, and clients log in with a token or a certificate");
         }
         _ if tls.exposure.is_empty() => {
@@ -204,6 +245,23 @@ mod tests {
         assert!(without_ipv6(bound, io::ErrorKind::AddrInUse.into()).is_err());
         let one = (Ipv6Addr::LOCALHOST, 0).into();
         assert!(without_ipv6(one, io::ErrorKind::AddrNotAvailable.into()).is_err());
+    }
+
+    #[test]
+    fn only_an_abandoned_socket_is_replaced() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let (socket, file) = (directory.path().join("socket"), directory.path().join("file"));
+        let first = bind_unix(&socket).expect("listens");
+        assert_eq!(
+            bind_unix(&socket).expect_err("in use").kind(),
+            io::ErrorKind::AddrInUse
+        );
+        drop(first);
+        // A child process that another test is starting can hold the socket for a moment.
+        raftkv_harness::eventually("the socket is replaced", || bind_unix(&socket).is_ok());
+        std::fs::write(&file, "data").expect("a file");
+        assert!(bind_unix(&file).is_err());
+        assert_eq!(std::fs::read(&file).expect("stays"), b"data");
     }
 
     #[test]

@@ -5,7 +5,6 @@
 //! settings.rs       all settings as one value
 //! shared_settings.rs those that the members compare
 //! listeners.rs      binds the ports
-//! more_listeners.rs binds their further addresses, and unix sockets
 //! exposure.rs       refuses addresses that would be open to strangers
 //! storage.rs        opens the data directory, by the loop of `life`
 //! damage.rs         explains errors that come from damaged files
@@ -21,7 +20,6 @@ pub(crate) mod etcd_data;
 mod exposure;
 mod fence;
 pub(crate) mod listeners;
-mod more_listeners;
 mod node_thread;
 mod server;
 mod settings;
@@ -30,8 +28,6 @@ mod signals;
 pub(crate) mod storage;
 pub(crate) mod systemd;
 
-pub use listeners::Listeners;
-pub use server::{Server, ServerHandle, run, run_flags, run_invocation};
-pub(crate) use server::{check_settings, run_with};
+pub(crate) use server::{ServerHandle, check_settings, run};
 pub(crate) use settings::{ServerSettings, StorageSettings};
 pub(crate) use signals::StopSignals;

@@ -9,15 +9,14 @@ use raftkv_protocol::{Address, NodeId, Urls};
 use tokio::sync::oneshot;
 
 use super::fence::StoredFence;
-use super::listeners::{self, Listeners};
-use super::more_listeners::AllListeners;
+use super::listeners::{self, FirstAddresses, Listeners};
 use super::node_thread::{self, NodeSetup};
 use super::signals::{self, StopSignals};
 use super::storage::{self, Occasion, Storage};
 use super::{ServerSettings, damage, exposure, systemd};
 use crate::access::{AccessFile, Periods, Users};
 use crate::config::endpoints::{check_join, tcp_url};
-use crate::config::{Bounds, Config, Flags, HostPort, Invocation, NetworkSettings, RequestSettings};
+use crate::config::{Bounds, HostPort, NetworkSettings, RequestSettings};
 use crate::error::ServerError;
 use crate::http::{AllowedHosts, HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
 use crate::life::{Left, Purpose};
@@ -28,16 +27,10 @@ use crate::runtime::{Leaving, MemoryBudget, NodeHandle, Stop, reply_batch};
 use crate::transport::{Exposure, FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
 use crate::workers::wait_for_space;
 
-/// Starts servers.
-#[derive(Debug)]
-pub struct Server;
-
 /// A running server. If it is dropped, it stops in the background.
 #[derive(Debug)]
-pub struct ServerHandle {
-    native: SocketAddr,
-    http: Option<SocketAddr>,
-    probes: Option<SocketAddr>,
+pub(crate) struct ServerHandle {
+    pub(crate) addresses: FirstAddresses,
     event_queue: EventQueue,
     threads: Option<Threads>,
     ended: Option<oneshot::Receiver<()>>,
@@ -56,50 +49,19 @@ struct Threads {
     http: HttpServer,
 }
 
-impl Server {
-    /// Binds the ports and starts the server. On return connections are accepted, but the cluster may not be
-    /// bootstrapped yet. Only the user of the process can read the files that the node creates.
-    ///
-    /// This is meant for tests, and repairs less than the program does. A node started here still fetches a damaged
-    /// state from the others, and rejoins with an empty directory. But some repairs need the node to stop and open its
-    /// directory again under a new identity, and only the program (or [`run`](crate::run)) does that:
-    ///
-    /// - With a damaged log or identity, this function returns an error.
-    /// - On an older copy of its directory, or after its removal, the node stays up, but never becomes ready.
-    ///
-    /// In these cases, stop the node and start it with an empty directory.
+impl ServerHandle {
+    /// Binds the ports and starts a server. On return connections are accepted, but the cluster may not be bootstrapped
+    /// yet. `left` is the end of the previous server of this process.
     ///
     /// # Errors
-    /// When a port is taken, the data directory is locked, damaged or belongs to another node, or the system clock is
-    /// not between 1970 and 9999.
-    pub fn start(config: &Config) -> Result<ServerHandle, ServerError> {
-        let listeners = Listeners::bind(config)?;
-        Server::start_on(config, listeners)
-    }
-
-    /// Like [`Server::start`], with sockets that are already bound. So several servers of one process can
-    /// know each other's addresses before the first one starts.
-    ///
-    /// # Errors
-    /// When the data directory is locked, damaged or belongs to another node.
-    pub fn start_on(config: &Config, listeners: Listeners) -> Result<ServerHandle, ServerError> {
-        Server::start_with(
-            ServerSettings::new(config, None)?,
-            Purpose::Repair.into(),
-            listeners,
-        )
-    }
-
-    fn start_with(
+    /// When a port is taken, or the data directory is locked, damaged or belongs to another node.
+    pub(crate) fn start(
         mut settings: ServerSettings,
-        occasion: Occasion,
-        listeners: Listeners,
+        left: Option<Left>,
     ) -> Result<ServerHandle, ServerError> {
         check_system_clock().map_err(ServerError::Threads)?;
         let network = &settings.network;
-        settings.replica.node.raft.validate()?;
-        let native = listeners.native_address()?;
-        let (http, probes) = (listeners.http_address()?, listeners.probes_address()?);
+        settings.replica.raft.validate()?;
         let access = open_access_file(network)?;
         let event_queue = EventQueue::default();
         let (node_handle, calls) = NodeHandle::new(event_queue.clone());
@@ -113,12 +75,12 @@ impl Server {
         if tls.exposure.needs_users() {
             state.users.require();
         }
-        let mut listeners = AllListeners::bind(listeners, &network.endpoints, tls.clients.is_some())?;
-        listeners.native.retain(|_| !tls.etcd.has_no_peer_port);
+        let listeners = Listeners::bind(&network.endpoints, &tls)?;
+        let addresses = listeners.first;
         // Logged before the data is read, which may take long: if that fails, this line must be in the log.
-        listeners::announce(&settings, native, http, probes, (&listeners, &tls));
-        let mut storage = storage::open_for(&settings.storage, occasion)?;
-        let identity = identity(&settings, &storage, (native, http), &tls);
+        listeners::announce(&settings, &listeners, &tls);
+        let mut storage = storage::open_for(&settings.storage, occasion(&settings, left))?;
+        let identity = identity(&settings, &storage, addresses, &tls);
         if let Some(loss) = &mut storage.found.loss {
             loss.members.extend_from_slice(&network.contacts);
             loss.members.sort();
@@ -167,9 +129,7 @@ impl Server {
             event_queue: event_queue.clone(),
         };
         Ok(ServerHandle {
-            native,
-            http,
-            probes,
+            addresses,
             event_queue,
             threads: Some(Threads {
                 node: node_thread::spawn(setup, end)?,
@@ -183,33 +143,13 @@ impl Server {
             fence,
         })
     }
-}
-
-impl ServerHandle {
-    /// Address for peers and native clients.
-    #[must_use]
-    pub fn native_address(&self) -> SocketAddr {
-        self.native
-    }
-
-    /// Address of the HTTP API.
-    #[must_use]
-    pub fn http_address(&self) -> Option<SocketAddr> {
-        self.http
-    }
-
-    /// Address for probes and metrics only.
-    #[must_use]
-    pub fn probes_address(&self) -> Option<SocketAddr> {
-        self.probes
-    }
 
     /// Stops gracefully: sends HTTP clients elsewhere, refuses new requests, answers pending ones (for a limited
     /// time), and makes the log durable. Returns when all threads have ended and the data directory is free.
     ///
     /// # Errors
     /// When the server had failed, or fails while it stops.
-    pub fn stop(mut self) -> Result<(), ServerError> {
+    pub(crate) fn stop(mut self) -> Result<(), ServerError> {
         if let Some(Threads { http, .. }) = &self.threads {
             self.event_queue.send(LoopEvent::Draining);
             http.drain();
@@ -222,7 +162,7 @@ impl ServerHandle {
     ///
     /// # Errors
     /// The failure.
-    pub fn wait(mut self) -> Result<(), ServerError> {
+    fn wait(mut self) -> Result<(), ServerError> {
         self.join()
     }
 
@@ -258,38 +198,19 @@ fn open_access_file(network: &NetworkSettings) -> Result<Option<Arc<AccessFile>>
 ///
 /// # Errors
 /// When it can not start, and when it fails.
-pub fn run(config: &Config) -> Result<(), ServerError> {
-    supervise(&ServerSettings::new(config, None)?)
-}
-
-/// Runs a server with the flags of the command line; see [`run`].
-///
-/// # Errors
-/// When it can not start, and when it fails.
-pub fn run_flags(flags: &Flags, config: &Config) -> Result<(), ServerError> {
-    run_with(&ServerSettings {
-        stop_with_input: flags.stop_with_input,
-        ..ServerSettings::new(config, None)?
-    })
-}
-
-/// Like [`run_flags`], with all settings of the program.
-///
-/// # Errors
-/// When it can not start, and when it fails.
-pub fn run_invocation(invocation: &Invocation, config: &Config) -> Result<(), ServerError> {
-    run_with(&ServerSettings::new(config, Some(invocation))?)
-}
-
-pub(crate) fn run_with(settings: &ServerSettings) -> Result<(), ServerError> {
+pub(crate) fn run(settings: &ServerSettings) -> Result<(), ServerError> {
     supervise(settings).map_err(|error| damage::with_file(&settings.storage.data_dir, error))
 }
 
 /// Starts a server that is started again when it leaves. `left` is the end of the previous one.
 fn start(settings: &ServerSettings, left: Option<Left>) -> Result<ServerHandle, ServerError> {
     wait_for_space(&settings.storage.data_dir);
+    ServerHandle::start(settings.clone(), left)
+}
+
+fn occasion(settings: &ServerSettings, left: Option<Left>) -> Occasion {
     let (name, network) = (&settings.storage.name, &settings.network);
-    let occasion = Occasion {
+    Occasion {
         purpose: match settings.storage.may_repair {
             true => Purpose::RepairOrRejoin,
             false => Purpose::Use,
@@ -298,8 +219,7 @@ fn start(settings: &ServerSettings, left: Option<Left>) -> Result<ServerHandle, 
             || !network.contacts.is_empty()
             || network.peers.iter().any(|(peer, _)| peer != name),
         left,
-    };
-    Server::start_with(settings.clone(), occasion, Listeners::of(network)?)
+    }
 }
 
 fn supervise(settings: &ServerSettings) -> Result<(), ServerError> {
@@ -404,7 +324,7 @@ fn prepare_logins(settings: &ServerSettings, users: &Users) {
 fn identity(
     settings: &ServerSettings,
     storage: &Storage,
-    (native, http): (SocketAddr, Option<SocketAddr>),
+    FirstAddresses { native, http, .. }: FirstAddresses,
     tls: &PortTls,
 ) -> Identity {
     let (name, network) = (&settings.storage.name, &settings.network);
@@ -420,7 +340,7 @@ fn identity(
         .filter(|member| member.identity == storage.identity)
         .chain(former)
         .find(|member| keeps(network, &member.address, tls));
-    let own = || advertised(network.advertise.as_ref(), &network.listen, native);
+    let own = || advertised(network.advertise.as_ref(), network.listen(), native);
     Identity {
         name: name.clone(),
         identity: storage.identity,
@@ -483,7 +403,7 @@ fn advertised(said: Option<&HostPort>, asked: &HostPort, bound: SocketAddr) -> A
 
 /// Budget for clients' connections. Each port has additional slots for other nodes, probes and short
 /// refusals.
-fn file_budget(bounds: &Bounds, listeners: &AllListeners) -> FileBudget {
+fn file_budget(bounds: &Bounds, listeners: &Listeners) -> FileBudget {
     let of_http = listeners.http.first().map_or(0, |_| RESERVED);
     let of_probes = listeners
         .probes
@@ -533,8 +453,8 @@ fn advertised_http(
     native: SocketAddr,
     bound: Option<SocketAddr>,
 ) -> Option<Address> {
-    let (asked, bound) = (network.http.as_ref()?, bound?);
-    if network.advertise_http.is_none() && asked.is_unspecified() {
+    let (asked, bound) = (network.http()?, bound?);
+    if network.advertise_http().is_none() && asked.is_unspecified() {
         // "Every interface" is not an address for clients, but the host at which peers reach this node is.
         let native = network.advertise.clone().unwrap_or_else(|| native.into());
         return Some(Address::from(&HostPort {
@@ -542,7 +462,7 @@ fn advertised_http(
             port: bound.port(),
         }));
     }
-    Some(advertised(network.advertise_http.as_ref(), asked, bound))
+    Some(advertised(network.advertise_http(), asked, bound))
 }
 
 #[cfg(test)]

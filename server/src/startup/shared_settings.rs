@@ -6,11 +6,11 @@ use std::fmt::Display;
 
 use raftkv_raft::LeaderLeases;
 
-use crate::config::LimitFlags;
+use crate::config::Flags;
 use crate::internal::ReplicaSettings;
 
 /// The name and the value of each setting. The replica adds the access file.
-pub(super) fn of(replica: &ReplicaSettings, flags: &LimitFlags) -> Vec<(String, String)> {
+pub(super) fn of(replica: &ReplicaSettings, flags: &Flags) -> Vec<(String, String)> {
     let (history, defaults) = (replica.retention.history, replica.history_defaults);
     // A default yields to etcd clients that compact, and the same number does not if it was given.
     let limit = |is_default: bool, value: u64| or("the default", (!is_default).then_some(value));
@@ -38,8 +38,8 @@ pub(super) fn of(replica: &ReplicaSettings, flags: &LimitFlags) -> Vec<(String, 
             or("unset", flags.logins.login_lifetime_seconds),
         ),
         ("login-idle-seconds", or("unset", flags.logins.login_idle_seconds)),
-        ("max-request-bytes", flags.max_request_bytes.to_string()),
-        ("max-txn-ops", flags.max_txn_ops.to_string()),
+        ("max-request-bytes", flags.limits.max_request_bytes.to_string()),
+        ("max-txn-ops", flags.limits.max_txn_ops.to_string()),
     ];
     values.map(|(name, value)| (name.to_owned(), value)).into()
 }

@@ -7,15 +7,15 @@ mod authority;
 mod hpack;
 
 use bytes::{Bytes, BytesMut};
+use raftkv_core::store::StoreNumber;
+use raftkv_core::store::snapshot::{BackupFile, Receiver};
 use raftkv_etcd::messages::{TxnRequest, WatchRequest};
 use raftkv_etcd::{Decoded, Documents, Frames, Message};
 use raftkv_etcd_data::{Database, Log};
 use raftkv_protocol::{
     self as native, ConnectionContext, FRAME_HEADER_BYTES, FrameDecoder, HistoryEpoch, Limits, NodeId,
 };
-use raftkv_server::access::Access;
-use raftkv_server::store::StoreNumber;
-use raftkv_server::store::snapshot::{BackupFile, Receiver};
+use raftkv_server::testing::Access;
 use tokio_util::codec::Decoder;
 
 pub(crate) struct Target {
@@ -112,7 +112,7 @@ fn native_frames(input: &[u8]) -> bool {
         | native::CheckedCommand::from_client(Bytes::copy_from_slice(input), &limits).is_ok()
         | native::decode_hello(&body).is_ok()
         | native::decode_handshake_reply(&body).is_ok()
-        | native::internal::Message::decode(body.clone()).is_ok()
+        | native::decode_peer(body.clone()).is_ok()
         | native::decode_response(body, &context).is_ok()
 }
 

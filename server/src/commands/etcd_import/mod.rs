@@ -230,7 +230,7 @@ fn load_and_meet(
         .is_some()
         .then(|| source.load_and_hash(new, (member, &roster), plan.needs_hold()));
     let (history, hash) = loaded.transpose()?.unzip();
-    let outcome = asking.meet(new, &settings.network.listen, plan.view.clone(), hash)?;
+    let outcome = asking.meet(new, settings.network.listen(), plan.view.clone(), hash)?;
     Ok(match outcome {
         Outcome::Import => Taken::Imported(history.expect("only a member with a hash is selected")),
         Outcome::Join(address, revision) => Taken::Elsewhere(address, revision),

@@ -64,13 +64,13 @@ fn lifetime(text: &str) -> Result<Option<u64>, String> {
 mod tests {
     use std::ffi::OsString;
 
-    use crate::config::Invocation;
+    use crate::config::Flags;
 
     /// The lifetime and the idle time with these flags.
     fn periods(flags: &str) -> Result<(Option<u64>, Option<u64>), String> {
         let arguments = ["etcd"].into_iter().chain(flags.split_whitespace());
-        let read = Invocation::read(arguments.map(OsString::from).collect(), &[].into_iter().collect());
-        let logins = read.map_err(|error| error.to_string())?.limits.logins;
+        let read = Flags::read(arguments.map(OsString::from).collect(), &[].into_iter().collect());
+        let logins = read.map_err(|error| error.to_string())?.logins;
         Ok((logins.login_lifetime_seconds, logins.login_idle_seconds))
     }
 

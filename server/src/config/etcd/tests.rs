@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use super::table::{ROWS, Rule};
 use super::*;
-use crate::config::{Config, Invocation};
+use crate::config::{ConfigError, Flags, NetworkSettings};
 
 /// The flags in the source of etcd 3.5.30 and 3.6.14, then those of 3.4 and the ignored ones. A final `?` marks a boolean one.
 const ALL_FLAGS: &str = include_str!("all_flags.txt");
@@ -14,7 +14,7 @@ const ALL_FLAGS: &str = include_str!("all_flags.txt");
 const MANUAL: &str = include_str!("../../../../docs/etcd/settings.md");
 
 /// Words such as `NAME=value` in front of the flags are variables.
-fn read(line: &str) -> Result<Invocation, String> {
+fn read(line: &str) -> Result<Flags, String> {
     let words: Vec<_> = line.split_whitespace().collect();
     let (variables, flags) = words.split_at(
         words
@@ -31,33 +31,33 @@ fn read(line: &str) -> Result<Invocation, String> {
         .chain(flags)
         .map(OsString::from)
         .collect();
-    Invocation::read(arguments, &variables).map_err(|error| error.to_string())
+    Flags::read(arguments, &variables).map_err(|error| error.to_string())
 }
 
-fn config(line: &str) -> Config {
-    read(line).expect(line).config().expect(line)
+fn network(flags: &Flags) -> Result<NetworkSettings, ConfigError> {
+    NetworkSettings::new(flags, &flags.name()?)
 }
 
-fn setting(invocation: &Invocation, name: &str) -> String {
-    let found = invocation
-        .settings
-        .all
-        .iter()
-        .find(|setting| setting.name == name);
+fn config(line: &str) -> NetworkSettings {
+    network(&read(line).expect(line)).expect(line)
+}
+
+fn setting(flags: &Flags, name: &str) -> String {
+    let found = flags.sources.all.iter().find(|setting| setting.name == name);
     found.expect(name).text()
 }
 
 #[track_caller]
-fn assert_settings(invocation: &Invocation, expected: &str) {
+fn assert_settings(flags: &Flags, expected: &str) {
     for (name, value) in expected
         .split_whitespace()
         .filter_map(|word| word.split_once('='))
     {
-        assert_eq!(setting(invocation, name), value, "{name}");
+        assert_eq!(setting(flags, name), value, "{name}");
     }
 }
 
-fn with_file(yaml: &str, more: &str) -> Result<Invocation, String> {
+fn with_file(yaml: &str, more: &str) -> Result<Flags, String> {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(&file, yaml).expect("is written");
     read(&format!("ETCD_CONFIG_FILE={} {more}", file.path().display()))
@@ -80,10 +80,10 @@ fn the_table_has_each_flag_of_etcd_once() {
 fn progress_logins_and_metrics_have_the_defaults_of_etcd() {
     let plain = read("").unwrap();
     assert_eq!(plain.limits.watch_progress_notify_interval, 600_000);
-    assert_eq!(plain.limits.logins.login_idle_seconds, Some(300));
+    assert_eq!(plain.logins.login_idle_seconds, Some(300));
     assert_eq!(plain.etcd.unwrap().metrics, EtcdMetrics::Basic);
     let chosen = read("RAFTKV_LOGIN_IDLE_SECONDS=7 --metrics extensive").unwrap();
-    assert_eq!(chosen.limits.logins.login_idle_seconds, Some(7));
+    assert_eq!(chosen.logins.login_idle_seconds, Some(7));
     assert_eq!(chosen.etcd.unwrap().metrics, EtcdMetrics::Extensive);
 }
 
@@ -106,16 +106,11 @@ fn the_manual_has_each_row_of_the_table() {
 #[test]
 fn each_flag_changes_a_setting_or_is_reported_or_refused() {
     let outcome = |line: &str| {
-        let invocation = read(line)?;
-        let values: Vec<_> = invocation
-            .settings
-            .all
-            .iter()
-            .map(|setting| setting.text())
-            .collect();
+        let flags = read(line)?;
+        let values: Vec<_> = flags.sources.all.iter().map(|setting| setting.text()).collect();
         Ok::<_, String>(format!(
             "{values:?} {:?} {:?}",
-            invocation.settings.warnings, invocation.etcd
+            flags.sources.warnings, flags.etcd
         ))
     };
     let tls = "--listen-client-urls https://a:1 --cert-file c --key-file k \
@@ -149,18 +144,18 @@ fn the_defaults_are_those_of_etcd() {
 
 #[test]
 fn urls_become_addresses() {
-    let invocation = read(
+    let flags = read(
         "-name=a --listen-client-urls http://0.0.0.0:2379,unix:///run/s,http://localhost:1,http://127.0.0.1:1 \
          --listen-client-http-urls=http://[::1]:2 --advertise-client-urls http://0.0.0.0:2379,http://a.example:80 \
          -listen-peer-urls http://b:2380,http://a:2380 --initial-advertise-peer-urls http://y:1,http://x:1",
     );
-    let invocation = invocation.unwrap();
+    let flags = flags.unwrap();
     assert_settings(
-        &invocation,
+        &flags,
         "http=http://[::]:2379,unix:///run/s,http://127.0.0.1:1,http://[::1]:2 listen=a:2380,b:2380 advertise=x:1 \
          advertise-http=http://0.0.0.0:2379,http://a.example:80",
     );
-    assert_eq!(invocation.config().unwrap().advertise_http, None);
+    assert_eq!(network(&flags).unwrap().advertise_http(), None);
     for (line, announced) in [
         ("--listen-peer-urls http://127.0.0.1:9,http://h:9", "h:9"),
         ("--listen-peer-urls http://0.0.0.0:9", "localhost:9"),
@@ -201,12 +196,12 @@ fn history_follows_the_retention_and_the_quota() {
 #[test]
 fn variables_follow_the_rules_of_etcd() {
     let line = "ETCD_NAME=a ETCD_DATA_DIR= ETCD_NAEM=b ETCD_SERVICE_HOST=h ETCD_PROXY=off RAFTKV_DATA_DIR=/x RAFTKV_CACHE_MIB=7";
-    let invocation = read(&format!("{line} --election-timeout 9 --election-timeout 5000")).unwrap();
+    let flags = read(&format!("{line} --election-timeout 9 --election-timeout 5000")).unwrap();
     assert_settings(
-        &invocation,
+        &flags,
         "id=a data-dir=a.etcd/raftkv cache-mib=7 election-timeout-ms=5000 request-timeout-ms=15000",
     );
-    let warnings = &invocation.settings.warnings;
+    let warnings = &flags.sources.warnings;
     assert!(
         matches!(&warnings[..], [own, unknown] if own.contains("RAFTKV_DATA_DIR") && unknown.contains("ETCD_NAEM"))
     );
@@ -223,8 +218,8 @@ fn the_file_of_raftkv_is_ignored_unless_it_asks_for_protection() {
 
 #[test]
 fn a_variable_turns_repairs_off() {
-    assert!(read("").unwrap().repair.is_on());
-    assert!(!read("RAFTKV_REPAIR=off").unwrap().repair.is_on());
+    assert!(read("").unwrap().storage.may_repair());
+    assert!(!read("RAFTKV_REPAIR=off").unwrap().storage.may_repair());
 }
 
 #[test]
@@ -234,17 +229,14 @@ fn the_file_replaces_flags_and_variables() {
         tls-min-version: TLS1.3\ncipher-suites: [A, B]\nsocket-options: {reuse-address: true}\n\
         client-transport-security: {cert-file: c, key-file: k, trusted-ca-file: a, auto-tls: false}\n\
         peer-transport-security:\n  cert-file: pc\n  key-file: pk\n  trusted-ca-file: pa\n  allowed-cn:\n  - x\n  - y\n  allowed-hostname:\n";
-    let invocation = with_file(yaml, "ETCD_NAME=b --data-dir d").unwrap();
+    let flags = with_file(yaml, "ETCD_NAME=b --data-dir d").unwrap();
     assert_settings(
-        &invocation,
+        &flags,
         "id=a data-dir=a.etcd/raftkv watch-progress-notify-interval=2000 tls-min-version=1.3 tls-cipher-suites=A,B \
          tls-cert=c tls-key=k tls-ca=a tls-certificate-users=off tls-peer-cert=pc tls-peer-key=pk tls-peer-ca=pa",
     );
-    assert_eq!(
-        invocation.etcd.as_ref().unwrap().ports.peers.nodes.names,
-        ["x", "y"]
-    );
-    let warnings = &invocation.settings.warnings;
+    assert_eq!(flags.etcd.as_ref().unwrap().ports.peers.nodes.names, ["x", "y"]);
+    let warnings = &flags.sources.warnings;
     assert!(
         matches!(&warnings[..], [key, unused] if key.contains("naem") && unused.ends_with("--data-dir, ETCD_NAME"))
     );

@@ -285,7 +285,7 @@ impl Translator {
         };
         match duration(&value, Duration::from_nanos) {
             Ok(time) => self.set(flag, time.as_nanos().div_ceil(1_000_000).min(86_400_000), &value),
-            // A released version has started with any value.
+            // Such a value is no reason to stop a member.
             Err(invalid) => self.warn(format!("{invalid}; the default applies")),
         }
     }
@@ -353,7 +353,7 @@ impl Translator {
         match duration(&value, Duration::from_nanos) {
             Ok(Duration::ZERO) => {}
             Ok(time) => self.set(name, time.as_millis().clamp(1, 86_400_000), &value),
-            // A released version has started with any value.
+            // Such a value is no reason to stop a member.
             Err(invalid) => self.warn(format!("{invalid}; the default applies")),
         }
     }

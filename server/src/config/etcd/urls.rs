@@ -161,7 +161,7 @@ impl EtcdSettings {
     ///
     /// # Errors
     /// If the list is malformed.
-    pub fn initial_cluster(&self) -> Result<Vec<(NodeName, HostPort)>, InvalidEtcdSetting> {
+    pub(crate) fn initial_cluster(&self) -> Result<Vec<(NodeName, HostPort)>, InvalidEtcdSetting> {
         let members = self
             .initial_cluster
             .as_ref()

@@ -52,8 +52,7 @@ mod tests {
     use std::io::{Read, Write};
     use std::net::TcpStream;
 
-    use crate::Server;
-    use crate::config::Config;
+    use crate::testing::TestServer;
 
     #[test]
     fn one_warning_names_the_client_with_the_most_watches() {
@@ -64,9 +63,10 @@ mod tests {
             .with_max_level(tracing::Level::WARN)
             .with_writer(std::fs::File::create(&log).unwrap())
             .init();
-        let mut config = Config::local("node1", directory.path().join("data"));
-        config.bounds.max_watches = 2;
-        let server = Server::start(&config).unwrap();
+        let server = TestServer::start(&directory.path().join("data"), "--http 127.0.0.1:0", |bounds| {
+            bounds.max_watches = 2
+        })
+        .unwrap();
         let watch = || {
             let (mut stream, mut line) = (
                 TcpStream::connect(server.http_address().unwrap()).unwrap(),

@@ -3,8 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::*;
 use crate::disk::hang::Hang;
+use crate::testing::TestServer;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -18,9 +18,7 @@ fn a_node_serves_while_its_file_system_does_not_tell_its_room() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let data_dir = directory.path().join("data");
     let hang = Hang::of(&data_dir);
-    let mut config = Config::local("node1", data_dir);
-    config.log.segment_size_bytes = 1 << 20;
-    let server = Server::start(&config).expect("starts");
+    let server = TestServer::start(&data_dir, "--http 127.0.0.1:0", |_| {}).expect("starts");
     let url = |path: &str| format!("http://{}{path}", server.http_address().expect("serves HTTP"));
     let until = Instant::now() + PATIENCE;
     while agent().get(url("/readyz")).call().is_err() {

@@ -1,9 +1,9 @@
 use std::time::Duration;
 
 use super::*;
-use crate::config::{Variables, parse};
+use crate::config::Variables;
 
-/// Settings that [`Config`] can express. They include all whose defaults depend on the machine or can give way.
+/// These include all whose defaults depend on the machine or can give way.
 const GIVEN: [(&str, &str); 14] = [
     ("id", "node2"),
     ("data-dir", "/var/lib/node2"),
@@ -22,17 +22,17 @@ const GIVEN: [(&str, &str); 14] = [
 ];
 
 fn read(line: &str, variables: &Variables) -> ServerSettings {
-    let invocation = Invocation::read(line.split(' ').map(Into::into).collect(), variables).unwrap();
-    ServerSettings::new(&invocation.config().unwrap(), Some(&invocation)).unwrap()
+    let flags = Flags::read(line.split(' ').map(Into::into).collect(), variables).unwrap();
+    ServerSettings::new(&flags).unwrap()
 }
 
 #[test]
-fn flags_variables_a_file_and_a_config_give_the_same_settings() {
+fn flags_variables_and_a_file_give_the_same_settings() {
     let flags = GIVEN.map(|(name, value)| format!("--{name}={value}"));
     let line = format!("server {}", flags.join(" "));
-    let mut of_flags = read(&line, &Variables::new());
+    let of_flags = read(&line, &Variables::new());
     assert_eq!(of_flags.storage.reserve_bytes, 10 << 20);
-    assert_eq!(of_flags.replica.node.store.cache_bytes, 4 << 20);
+    assert_eq!(of_flags.replica.store.cache_bytes, 4 << 20);
     assert_eq!(
         of_flags.requests.bounds.request_timeout,
         Duration::from_millis(700)
@@ -51,23 +51,16 @@ fn flags_variables_a_file_and_a_config_give_the_same_settings() {
             format!("{of_flags:?}")
         );
     }
-
-    // An embedded server has one address for each port, and no default of history that needs a limit of files.
-    of_flags.network.endpoints.listen.clear();
-    of_flags.network.endpoints.http.clear();
-    of_flags.replica.history_defaults.max_files = None;
-    let config = Config::from_flags(&parse(line.split(' ').map(Into::into)).unwrap()).unwrap();
-    let of_config = ServerSettings::new(&config, None).unwrap();
-    assert_eq!(format!("{of_config:?}"), format!("{of_flags:?}"));
 }
 
 #[test]
-fn the_flags_that_a_config_lacks_reach_their_sections() {
+fn the_groups_of_flags_reach_their_sections() {
     let line =
         "server --id node1 --repair off --login-idle-seconds 5m --slow-call 1s --max-request-bytes 4194304";
     let settings = read(line, &Variables::new());
     assert!(!settings.replica.may_repair && !settings.storage.may_repair);
     assert_eq!(settings.logins.login_idle_seconds, Some(300));
+    assert_eq!(settings.storage.data_dir, PathBuf::from("data/node1"));
     assert_eq!(settings.slow_log.slow_call, 1000);
     assert_eq!(settings.requests.limits.value_bytes, 4 << 20);
 }
@@ -83,8 +76,8 @@ fn the_replica_learns_its_identity_and_all_addresses_to_join() {
         cluster: None,
     };
     settings.introduce(&identity, Urls::default());
-    let node = settings.replica.node;
-    assert_eq!(node.join, Some("127.0.0.1:7001,127.0.0.1:7002".into()));
+    let node = settings.replica;
+    assert_eq!(node.join, ["127.0.0.1:7001".into(), "127.0.0.1:7002".into()]);
     assert_eq!(node.introduction.identity, NodeId(7));
     assert_eq!(node.introduction.peers, [(identity.name, identity.address)]);
 }
@@ -130,7 +123,7 @@ fn an_allowed_host_has_no_scheme_no_port_and_no_wildcard_within_a_label() {
         ".example.com",
     ] {
         let line = ["server", "--id", "n1", "--allowed-hosts", wrong].map(Into::into);
-        let error = Invocation::read(line.into(), &Variables::new()).unwrap_err();
+        let error = Flags::read(line.into(), &Variables::new()).unwrap_err();
         assert!(error.to_string().contains("such as kv.example.com"), "{error}");
     }
 }

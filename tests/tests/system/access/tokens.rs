@@ -267,13 +267,3 @@ fn a_client_follows_its_token_file_and_keeps_its_leases() {
             .expect("permitted");
     });
 }
-
-#[test]
-fn access_rules_without_tls_need_a_native_port_on_loopback() {
-    use raftkv_server::config::{Config, ConfigError, Flags};
-    let flags: Flags = clap::Parser::parse_from("server --id a --access rules --listen 0.0.0.0:1".split(' '));
-    assert!(matches!(
-        Config::from_flags(&flags),
-        Err(ConfigError::AccessWithoutAuthority)
-    ));
-}

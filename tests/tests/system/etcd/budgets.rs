@@ -7,8 +7,7 @@ use raftkv_etcd::Channel;
 use raftkv_etcd::messages::*;
 use raftkv_harness::{Cluster, PATIENCE, block_on, eventually, get};
 use raftkv_protocol::{self as native, Hello, KeySpan, RequestId, Speaker};
-use raftkv_server::config::Config;
-use raftkv_server::{Server, ServerHandle};
+use raftkv_server::testing::TestServer;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -181,10 +180,11 @@ fn the_client_with_the_most_connections_loses_one_to_a_client_of_either_port() {
     });
 }
 
-fn start_with_few_watches(directory: &tempfile::TempDir) -> ServerHandle {
-    let mut config = Config::local("node1", directory.path().join("data"));
-    config.bounds.max_watches = 8;
-    let server = Server::start(&config).expect("a node");
+fn start_with_few_watches(directory: &tempfile::TempDir) -> TestServer {
+    let server = TestServer::start(&directory.path().join("data"), "--http 127.0.0.1:0", |bounds| {
+        bounds.max_watches = 8
+    })
+    .expect("a node");
     let address = server.http_address().expect("a port");
     eventually("the node is ready", || {
         get(&format!("http://{address}/readyz")).status == 200

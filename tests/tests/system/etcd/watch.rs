@@ -7,8 +7,7 @@ use std::time::Duration;
 use raftkv_etcd::messages::*;
 use raftkv_etcd::{COMPACTED, Channel};
 use raftkv_harness::{Cluster, Deadline, Links, block_on, eventually, get, ok};
-use raftkv_server::Server;
-use raftkv_server::config::Config;
+use raftkv_server::testing::TestServer;
 
 use super::{Etcd, filled, message, next, wait_for_metric};
 use crate::start_nodes;
@@ -168,9 +167,10 @@ fn events_of_the_compacted_revision_have_no_previous_record() {
 #[test]
 fn a_watch_beyond_the_limit_of_the_node_is_refused_and_its_stream_continues() {
     let directory = tempfile::tempdir().unwrap();
-    let mut config = Config::local("node1", directory.path().join("data"));
-    config.bounds.max_watches = 1;
-    let server = Server::start(&config).unwrap();
+    let server = TestServer::start(&directory.path().join("data"), "--http 127.0.0.1:0", |bounds| {
+        bounds.max_watches = 1
+    })
+    .unwrap();
     let address = server.http_address().unwrap();
     eventually("the node is ready", || {
         get(&format!("http://{address}/readyz")).status == 200

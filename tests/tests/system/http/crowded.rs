@@ -5,27 +5,27 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use raftkv_harness::{PATIENCE, eventually, get, post};
-use raftkv_server::config::Config;
-use raftkv_server::{Server, ServerHandle};
+use raftkv_server::testing::TestServer;
 
 /// Starts a node with this connection limit.
-fn start(max_http_connections: usize) -> (ServerHandle, tempfile::TempDir) {
+fn start(max_http_connections: usize) -> (TestServer, tempfile::TempDir) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut config = Config::local("node1", dir.path().join("data"));
-    config.bounds.max_http_connections = max_http_connections;
-    let server = Server::start(&config).expect("starts");
+    let server = TestServer::start(&dir.path().join("data"), "--http 127.0.0.1:0", |bounds| {
+        bounds.max_http_connections = max_http_connections
+    })
+    .expect("starts");
     eventually("the node is ready", || {
         get(&url(&server, "/readyz")).status == 200
     });
     (server, dir)
 }
 
-fn url(server: &ServerHandle, path: &str) -> String {
+fn url(server: &TestServer, path: &str) -> String {
     format!("http://{}{path}", server.http_address().expect("is served"))
 }
 
 /// Opens a connection and sends this text.
-fn connection(server: &ServerHandle, sent: &str) -> TcpStream {
+fn connection(server: &TestServer, sent: &str) -> TcpStream {
     let mut stream = TcpStream::connect(server.http_address().expect("is served")).expect("it listens");
     stream.set_read_timeout(Some(PATIENCE)).expect("a time-out");
     stream.write_all(sent.as_bytes()).expect("sent");

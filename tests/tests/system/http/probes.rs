@@ -3,19 +3,18 @@
 use std::net::TcpStream;
 
 use raftkv_harness::{agent, eventually, get, post};
-use raftkv_server::config::{Config, HostPort};
-use raftkv_server::{Server, ServerHandle};
+use raftkv_server::testing::{Bounds, TestServer};
 use ureq::http::Request;
 
-fn start(change: impl FnOnce(&mut Config)) -> (ServerHandle, tempfile::TempDir) {
+const WITH_API: &str = "--probes 127.0.0.1:0 --http 127.0.0.1:0";
+
+fn start(flags: &str, limit: impl FnOnce(&mut Bounds)) -> (TestServer, tempfile::TempDir) {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut config = Config::local("node1", dir.path().join("data"));
-    config.probes = Some(HostPort::loopback(0));
-    change(&mut config);
-    (Server::start(&config).expect("starts"), dir)
+    let server = TestServer::start(&dir.path().join("data"), flags, limit);
+    (server.expect("starts"), dir)
 }
 
-fn probe(server: &ServerHandle, path: &str) -> String {
+fn probe(server: &TestServer, path: &str) -> String {
     format!("http://{}{path}", server.probes_address().expect("is served"))
 }
 
@@ -27,7 +26,7 @@ fn text(url: &str) -> String {
 
 #[test]
 fn probes_are_answered_there_and_nothing_else() {
-    let (server, _dir) = start(|_| {});
+    let (server, _dir) = start(WITH_API, |_| {});
     eventually("the node is ready", || {
         get(&probe(&server, "/readyz")).status == 200
     });
@@ -58,7 +57,7 @@ fn probes_are_answered_there_and_nothing_else() {
 
 #[test]
 fn probes_are_answered_when_every_place_of_the_api_is_taken() {
-    let (server, _dir) = start(|config| config.bounds.max_http_connections = 1);
+    let (server, _dir) = start(WITH_API, |bounds| bounds.max_http_connections = 1);
     let http = server.http_address().expect("is served");
     let held = TcpStream::connect(http).expect("it listens");
     eventually("the place is taken", || {
@@ -73,7 +72,7 @@ fn probes_are_answered_when_every_place_of_the_api_is_taken() {
 
 #[test]
 fn probes_need_no_api_beside_them() {
-    let (server, _dir) = start(|config| config.http = None);
+    let (server, _dir) = start("--probes 127.0.0.1:0", |_| {});
     assert_eq!(server.http_address(), None);
     eventually("the node is ready", || {
         get(&probe(&server, "/readyz")).status == 200

@@ -336,7 +336,7 @@ const PANICS: &str = "RAFTKV_TEST_PANICS";
 #[test]
 fn a_panic_of_any_thread_ends_the_process() {
     if std::env::var_os(PANICS).is_some() {
-        raftkv_server::end_process_on_panic();
+        raftkv_server::testing::end_process_on_panic();
         let panicked = std::thread::spawn(|| panic!("a planted panic")).join();
         // Only reached if a panic ends nothing but its thread.
         std::process::exit(i32::from(panicked.is_ok()));

@@ -200,17 +200,6 @@ fn an_empty_variable_is_unset_unless_that_removes_a_protection() {
 }
 
 #[test]
-fn times_can_have_a_unit() {
-    let line = "server --history-seconds 24h --election-timeout-ms 2s --scrub-hours 2d";
-    let flags = raftkv_server::config::parse(line.split(' ').map(Into::into)).expect("valid flags");
-    assert_eq!(
-        (flags.storage.history_seconds, flags.election_timeout_ms),
-        (86_400, 2000)
-    );
-    assert_eq!(Ok(flags.storage.scrub_hours), "48".parse());
-}
-
-#[test]
 fn mistakes_in_files_are_named() {
     let directory = installation();
     for (flag, content, code, expected) in [

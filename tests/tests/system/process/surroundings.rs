@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use raftkv_harness::{eventually, get, post};
-use raftkv_server::Server;
-use raftkv_server::config::Config;
+use raftkv_server::testing::TestServer;
 
 use super::server;
 
@@ -17,10 +16,10 @@ fn is_private(path: &Path) -> bool {
 }
 
 #[test]
-fn an_embedded_node_creates_private_files() {
+fn a_node_creates_private_files_whatever_the_umask_is() {
     let parent = tempfile::tempdir().expect("a directory");
     let data = parent.path().join("data");
-    let node = Server::start(&Config::local("node1", data.clone())).expect("a node");
+    let node = TestServer::start(&data, "--http 127.0.0.1:0", |_| {}).expect("a node");
     let url = |path: &str| format!("http://{}{path}", node.http_address().expect("a port"));
     eventually("the node is ready", || get(&url("/readyz")).status == 200);
     assert_eq!(post(&url("/set"), r#"{"key":"a","value":"1"}"#).status, 200);

@@ -27,12 +27,12 @@ fn each_setting_with_which_etcd_starts_is_translated() {
                 read(&format!("{variables} {base} {flags}"))
             }
         };
-        match outcome.and_then(|read| read.config().map(|_| read).map_err(|error| error.to_string())) {
+        match outcome.and_then(|read| network(&read).map(|_| read).map_err(|error| error.to_string())) {
             Err(error) => refused.push(format!("{input}: {error}")),
-            Ok(invocation) => {
+            Ok(flags) => {
                 println!("{input}");
-                assert_settings(&invocation, settings);
-                let warnings = invocation.settings.warnings.join("\n");
+                assert_settings(&flags, settings);
+                let warnings = flags.sources.warnings.join("\n");
                 assert!(warnings.contains(warning), "{warnings}");
             }
         }

@@ -1,6 +1,6 @@
 //! Merges the sources of settings in this order: flag, environment variable, configuration file, default.
 //!
-//! Names and parsers come from [`all_flags`], so a new flag is also a variable and a key of the file.
+//! Names and parsers come from [`Flags`], so a new flag is also a variable and a key of the file.
 
 mod unknown_variables;
 
@@ -12,14 +12,13 @@ use std::num::ParseIntError;
 use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
-use clap::{Arg, ArgMatches, FromArgMatches};
+use clap::{Arg, ArgMatches, CommandFactory, FromArgMatches};
 use thiserror::Error;
 
-use super::flags::all_flags;
-use super::{etcd_variables, file};
+use super::{Flags, etcd_variables, file};
 
 /// Environment variables by name.
-pub type Variables = BTreeMap<OsString, OsString>;
+pub(crate) type Variables = BTreeMap<OsString, OsString>;
 
 /// Beginning of the names of all variables of the server.
 pub(crate) const VARIABLE_PREFIX: &str = "RAFTKV_";
@@ -113,23 +112,23 @@ impl Setting {
     }
 }
 
-/// All settings of a node, in the order of the help.
+/// The text and the source of each setting of a node, in the order of the help.
 #[derive(Clone, Debug, Default)]
-pub struct Settings {
+pub(crate) struct Sources {
     pub(crate) all: Vec<Setting>,
     /// Variables that begin with `RAFTKV_` and resemble no setting.
-    pub unknown_variables: Vec<String>,
+    pub(crate) unknown_variables: Vec<String>,
     /// Descriptions of other variables that have no effect.
-    pub warnings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
-impl Settings {
+impl Sources {
     /// Reads all sources. The file `fallback` is used if flags and variables name neither a file nor a node.
     pub(super) fn read(
         typed: &ArgMatches,
         variables: &Variables,
         fallback: Option<&Path>,
-    ) -> Result<Settings, SettingsError> {
+    ) -> Result<Sources, SettingsError> {
         etcd_variables::refuse_protections(variables)?;
         let definitions = definitions();
         let flags: Vec<_> = definitions
@@ -168,7 +167,7 @@ impl Settings {
             .map(|setting| format!("the {} is empty and counts as not set", setting.source));
         let sources = [flags, set, file];
         let all = definitions.iter().map(|definition| select(definition, &sources));
-        Ok(Settings {
+        Ok(Sources {
             all: all.collect::<Result<_, _>>()?,
             unknown_variables: unknown_variables::find(&known_variables(&definitions), variables)?,
             warnings: warnings.collect(),
@@ -181,7 +180,7 @@ impl Settings {
         translated: Vec<Setting>,
         defaults: Vec<Setting>,
         variables: &Variables,
-    ) -> Result<Settings, SettingsError> {
+    ) -> Result<Sources, SettingsError> {
         let definitions = definitions();
         let is_of_etcd = |setting: &Setting| {
             let names = ["id", "data-dir", "http", "probes", "listen", "peers", "join"];
@@ -202,20 +201,20 @@ impl Settings {
             .map(|setting| format!("the {} is ignored: use the flags of etcd", setting.source));
         let sources = [translated, set, defaults];
         let all = definitions.iter().map(|definition| select(definition, &sources));
-        Ok(Settings {
+        Ok(Sources {
             all: all.collect::<Result<_, _>>()?,
             unknown_variables: unknown_variables::find(&known_variables(&definitions), variables)?,
             warnings: warnings.collect(),
         })
     }
 
-    pub(super) fn flags<T: FromArgMatches>(&self) -> Result<T, clap::Error> {
-        T::from_arg_matches(&parse(self.explicit().flat_map(Setting::arguments))?)
+    pub(super) fn flags(&self) -> Result<Flags, clap::Error> {
+        Flags::from_arg_matches(&parse(self.explicit().flat_map(Setting::arguments))?)
     }
 
     /// Describes each value from a variable or the file, such as `--id n1 (variable RAFTKV_ID)`. Errors name
     /// flags, and these lines show where to correct them.
-    pub fn beyond_flags(&self) -> impl Iterator<Item = String> {
+    pub(crate) fn beyond_flags(&self) -> impl Iterator<Item = String> {
         let others = self.explicit().filter(|setting| setting.source != Source::Flag);
         others.map(|setting| format!("--{} {} ({})", setting.name, setting.text(), setting.source))
     }
@@ -234,7 +233,7 @@ impl Settings {
 
 /// The flags that are settings. Each has a long name and takes a value.
 pub(super) fn definitions() -> Vec<Arg> {
-    let flags = all_flags();
+    let flags = Flags::command();
     flags
         .get_arguments()
         .filter(|flag| !flag.is_hide_set())
@@ -247,7 +246,7 @@ pub(super) fn name_of(definition: &Arg) -> &str {
 }
 
 pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
-    all_flags().try_get_matches_from(std::iter::once("server".into()).chain(arguments))
+    Flags::command().try_get_matches_from(std::iter::once("server".into()).chain(arguments))
 }
 
 fn variable(name: &str) -> String {

@@ -1,8 +1,8 @@
 use super::*;
-use crate::config::{Config, ConfigError, Flags, Invocation};
+use crate::config::{ConfigError, NetworkSettings};
 
 /// Reads arguments, variables (`NAME=VALUE ...`), and a file that `RAFTKV_CONFIG` names.
-fn read(arguments: &str, variables: &str, file: &str) -> Result<Invocation, clap::Error> {
+fn read(arguments: &str, variables: &str, file: &str) -> Result<Flags, clap::Error> {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("node.toml");
     std::fs::write(&path, file).unwrap();
@@ -12,13 +12,12 @@ fn read(arguments: &str, variables: &str, file: &str) -> Result<Invocation, clap
         .map(|pair| pair.split_once('=').unwrap());
     all.extend(pairs.map(|(name, value)| (name.into(), value.into())));
     let arguments = std::iter::once("server").chain(arguments.split_whitespace());
-    Invocation::read(arguments.map(Into::into).collect(), &all)
+    Flags::read(arguments.map(Into::into).collect(), &all)
 }
 
 #[test]
 fn the_order_is_flag_variable_file_default() {
-    let cache =
-        |arguments, variables, file| read(arguments, variables, file).unwrap().flags.storage.cache_mib;
+    let cache = |arguments, variables, file| read(arguments, variables, file).unwrap().storage.cache_mib;
     assert_eq!(cache("-cache-mib 64", "RAFTKV_CACHE_MIB=2", "cache-mib = 3"), 64);
     assert_eq!(cache("", "RAFTKV_CACHE_MIB=2", "cache-mib = 3"), 2);
     assert_eq!(cache("", "", "\u{feff}cache-mib = 3_000\r\n"), 3000);
@@ -28,18 +27,9 @@ fn the_order_is_flag_variable_file_default() {
 #[test]
 fn every_flag_is_a_variable_and_a_key() {
     let flags = |arguments: &str, variables: &str, file: &str| {
-        let read = read(arguments, variables, file).unwrap();
-        format!(
-            "{:?}",
-            (
-                read.flags,
-                read.node_trust,
-                read.limits,
-                read.repair,
-                read.proxies,
-                read.history
-            )
-        )
+        let mut read = read(arguments, variables, file).unwrap();
+        read.sources = Sources::default();
+        format!("{read:?}")
     };
     for definition in definitions() {
         let name = name_of(&definition);
@@ -67,29 +57,27 @@ fn every_flag_is_a_variable_and_a_key() {
 #[test]
 fn peers_and_join_override_each_other() {
     let file = "id = 'n1'\npeers = ['n2', 'n3']\n";
-    assert_eq!(read("", "", file).unwrap().flags.peers, ["n2", "n3"]);
-    assert_eq!(read("--peers n4", "", file).unwrap().flags.peers, ["n4"]);
-    let config = Config::from_flags(&read("", "RAFTKV_JOIN=n2", file).unwrap().flags).unwrap();
-    assert!(config.peers.is_empty() && config.join.is_some());
+    assert_eq!(read("", "", file).unwrap().peers, ["n2", "n3"]);
+    assert_eq!(read("--peers n4", "", file).unwrap().peers, ["n4"]);
+    let network = |flags: Flags| NetworkSettings::new(&flags, &flags.name()?);
+    let joining = network(read("", "RAFTKV_JOIN=n2", file).unwrap()).unwrap();
+    assert!(joining.peers.is_empty() && joining.endpoints.join.len() == 1);
     let both = read("", "", &format!("{file}join = 'n2'")).unwrap();
-    assert_eq!(
-        Config::from_flags(&both.flags).unwrap_err(),
-        ConfigError::JoinAndPeers
-    );
+    assert_eq!(network(both).unwrap_err(), ConfigError::JoinAndPeers);
 }
 
 #[test]
 fn variables_of_other_programs_stop_no_node() {
     let variables = "RAFTKV_PORT=tcp://10.0.0.1:7001 RAFTKV_HTTP_PORT_8080_TCP_ADDR=10.0.0.1 \
                      RAFTKV_HTTP_SERVICE_HOST=10.0.0.1 RAFTKV_LOCK_KEY=k RAFTKV_LOCK_TOKEN=1 HOME=/";
-    let settings = read("", variables, "").unwrap().settings;
+    let settings = read("", variables, "").unwrap().sources;
     assert_eq!(settings.explicit().count(), 0);
     assert!(settings.unknown_variables.is_empty());
     for name in
         "ADDRESS ADDRESSES BIN_DIR HOST IP NAME TEST_PANICS VERSION WATCH_EVENT WATCH_KEY WATCH_REVISION"
             .split(' ')
     {
-        let settings = read("", &format!("RAFTKV_{name}=1"), "").unwrap().settings;
+        let settings = read("", &format!("RAFTKV_{name}=1"), "").unwrap().sources;
         assert_eq!(settings.unknown_variables, [format!("RAFTKV_{name}")]);
     }
 }
@@ -126,9 +114,7 @@ fn each_list_can_be_an_array() {
         "peers",
         "tls-node-names",
     ] {
-        let settings = read("", "", &format!("{name} = ['a:1', 'b:2']"))
-            .unwrap()
-            .settings;
+        let settings = read("", "", &format!("{name} = ['a:1', 'b:2']")).unwrap().sources;
         assert_eq!(
             Vec::from_iter(settings.explicit().map(Setting::text)),
             ["a:1,b:2"]
@@ -172,8 +158,8 @@ fn errors_name_their_source() {
 #[test]
 fn other_subcommands_read_only_their_flags() {
     for arguments in ["dev", "restore file --id n1", "completions bash"] {
-        let invocation = read(arguments, "RAFTKV_CACHE_MIB=x", "invalid").unwrap();
-        assert_ne!(invocation.flags.command.is_some(), invocation.describe.is_some());
+        let flags = read(arguments, "RAFTKV_CACHE_MIB=x", "invalid").unwrap();
+        assert!(flags.command.is_some() && flags.sources.all.is_empty());
     }
 }
 
@@ -187,11 +173,7 @@ fn the_installed_file_is_used_only_if_no_other_node_is_described() {
         ("raftkv --config /dev/null", 64),
     ] {
         let typed = crate::config::grammar("raftkv").get_matches_from(line.split(' '));
-        let settings = Settings::read(&typed, &Variables::new(), Some(installed.path())).unwrap();
-        assert_eq!(
-            settings.flags::<Flags>().unwrap().storage.cache_mib,
-            cache_mib,
-            "{line}"
-        );
+        let settings = Sources::read(&typed, &Variables::new(), Some(installed.path())).unwrap();
+        assert_eq!(settings.flags().unwrap().storage.cache_mib, cache_mib, "{line}");
     }
 }
