@@ -57,7 +57,8 @@ pub fn negotiate(hello: &Hello, listener: &Listener) -> Result<Welcome, Rejectio
     check_availability(listener.availability)?;
     let version = common_version(&hello.versions, &listener.versions)?;
     let features = common_features(hello.features, listener.features)?;
-    if hello.speaker != Speaker::Client {
+    // The surveys of release 0.8.0 speak as forwarders, name no node, and ask for one feature.
+    if hello.speaker == Speaker::Peer || (hello.speaker == Speaker::Forwarder && hello.node.is_some()) {
         check_release(hello.features)?;
     }
     check_identity(hello, listener)?;

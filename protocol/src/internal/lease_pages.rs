@@ -84,15 +84,3 @@ impl OwnedPage {
         postcard::from_bytes(bytes).ok()
     }
 }
-
-/// The page of a node that reports no callers.
-impl From<ChangePage> for OwnedPage {
-    fn from(mut page: ChangePage) -> OwnedPage {
-        let leases = page.present.as_mut().and_then(|present| present.leases.take());
-        let leases = leases.map(|leases| LeasePage {
-            leases: ArchivedLease::joined(leases, Vec::new()),
-            has_more: false,
-        });
-        OwnedPage { page, leases }
-    }
-}

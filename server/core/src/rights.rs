@@ -19,7 +19,7 @@ use raftkv_protocol::{Failure, Guard, HistorySubject, KeySpan, Keys, Permission,
 use raftkv_raft::simulation::planted;
 use raftkv_raft::{RoleName, Time};
 
-use crate::internal::Replica;
+use crate::internal::{Outage, Replica};
 
 use crate::store::AuthState;
 
@@ -241,8 +241,6 @@ impl Default for Freshness {
 pub struct Edition {
     number: u64,
     users: AuthState,
-    /// True if the leases of users are charged to their callers, so that their ids need no owner.
-    charges_callers: bool,
     freshness: Freshness,
 }
 
@@ -254,21 +252,21 @@ impl Edition {
         let (users, has_caught_up) = (store.auth(), node.has_caught_up());
         let is_follower = raft.role() != RoleName::Leader;
         let knows_users = node.knows_users(now);
+        // A node that waits for the raise reads nothing through its leader, but an operator must be able to ask it why.
+        let can_ask = node.mode().outage != Some(Outage::OldVersion);
         let freshness = Freshness {
             has_caught_up,
             knows_users,
-            must_catch_up: !node.knows_cluster() || node.leader_term(now).is_some() || !knows_users,
+            must_catch_up: !node.knows_cluster() || (can_ask && node.leader_term(now).is_some()) || !knows_users,
             may_lag: users.is_enabled() || is_follower,
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());
-        let charges_callers = users.is_enabled() && store.charges_callers();
-        let is_new = identity(users) != identity(&self.users) || charges_callers != self.charges_callers;
+        let is_new = identity(users) != identity(&self.users);
         let number = self.number + u64::from(is_new);
         planted!("streams_miss_the_start_of_authentication" if self.is_enabled_by(users) => let number = self.number);
         (is_new || freshness != self.freshness).then(|| Edition {
             number,
             users: users.clone(),
-            charges_callers,
             freshness,
         })
     }
@@ -283,13 +281,6 @@ impl Edition {
     #[must_use]
     pub fn users(&self) -> &AuthState {
         &self.users
-    }
-
-    /// Returns whether the lease of a user is charged to that user, whatever its id is. The method is unstable.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn charges_callers(&self) -> bool {
-        self.charges_callers
     }
 
     /// Returns whether the node has caught up with a leader since its start. Until then it can find that

@@ -96,6 +96,15 @@ impl Model {
 
     /// Returns whether every node must accept a watch of `span` from revision `from`, whatever it has trimmed.
     pub fn must_resume(&self, span: &KeySpan, from: u64) -> bool {
+        // The summary of changes knows only the beginning of each key (docs/applications/history.md).
+        const KNOWN_BYTES: usize = 256;
+        let span = &KeySpan {
+            from: span.from.slice(..span.from.len().min(KNOWN_BYTES)),
+            to: match &span.to {
+                Some(to) if to.len() > KNOWN_BYTES => KeySpan::prefix(&to[..KNOWN_BYTES]).to,
+                to => to.clone(),
+            },
+        };
         self.trims.unknown_through.is_some_and(|unknown| unknown < from)
             && self.trims.compacted < Some(from)
             && self.trims.imported < from

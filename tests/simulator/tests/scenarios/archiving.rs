@@ -5,6 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::archive::{
     ArchiveRequest, ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Present, Source,
 };
+use raftkv_protocol::internal::{ArchivedLease, OwnedPage};
 use raftkv_protocol::{
     Answer, AuthCommand, BackupRequest, CheckedCommand, ClusterId, Command, ErrorCode, LeaseId, Lifetime, Op,
     Previous, Request, Revision, Txn,
@@ -40,7 +41,13 @@ fn page(cluster: &mut Cluster, machine: usize, asked: ChangesRequest) -> ChangeP
         .call(machine, request(ArchiveRequest::Changes(asked)))
         .outcome
     {
-        Ok(Answer::Backup(piece)) => ChangePage::decode(&piece.bytes).expect("a page"),
+        Ok(Answer::Backup(piece)) => {
+            let OwnedPage { mut page, leases } = OwnedPage::decode(&piece.bytes).expect("a page");
+            if let Some(present) = &mut page.present {
+                present.leases = leases.map(|first| ArchivedLease::split(&first.leases).0);
+            }
+            page
+        }
         other => panic!("expected a page: {other:?}"),
     }
 }

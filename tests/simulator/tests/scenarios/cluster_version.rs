@@ -95,7 +95,9 @@ fn a_rate_limit_is_refused_until_the_raise_and_ends_everywhere_without_another_w
     (limit.calls_per_second, limit.duration_ms) = (Some(1), Some(5000));
     let set = || Request::Write(CheckedCommand::auth(AuthCommand::SetLimit(limit.clone())));
     for machine in [0, 1] {
-        assert_refused(&mut cluster, machine, set(), "needs cluster version 3");
+        let failure = cluster.call(machine, set()).outcome.unwrap_err();
+        assert_eq!(failure.code, ErrorCode::BadRequest);
+        assert!(failure.message.contains("needs cluster version 3"), "{failure}");
     }
     assert_eq!(
         cluster.logged(0, |command| matches!(command, Command::Auth(_))),

@@ -92,18 +92,6 @@ fn r110_a_member_that_has_missed_a_move_catches_up_beside_a_drill() {
     assert!((0..4).all(|machine| reports_ready(&cluster, machine)));
 }
 
-/// Moves a node, and runs until the first machine has stored its address.
-fn move_node(cluster: &mut Cluster, from: usize, to: usize) {
-    cluster.kill(from);
-    cluster.copy_directory(from, to);
-    list(cluster, to, &[]);
-    cluster.start(to);
-    cluster.run_until("the move is stored", |cluster| {
-        let members = cluster.remains(0).membership.members;
-        members.iter().any(|member| member.address == address(to + 1))
-    });
-}
-
 #[test]
 fn r102_a_removed_machine_stops_no_young_cluster() {
     let mut cluster = site(5, 0, 48);

@@ -8,6 +8,7 @@ use raftkv_model::Listed;
 use raftkv_protocol::archive::{
     ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Digests, Present, Source,
 };
+use raftkv_protocol::internal::{ArchivedLease, OwnedPage};
 use raftkv_protocol::{Answer, ErrorCode, KeySpan, LeaseId, Record, Response};
 use raftkv_raft::simulation::mark;
 
@@ -44,12 +45,21 @@ impl Archive {
     }
 }
 
+/// Decodes a page, and puts its leases into it. No run has more of them than one answer holds.
+fn with_leases(bytes: &[u8]) -> Option<ChangePage> {
+    let OwnedPage { mut page, leases } = OwnedPage::decode(bytes)?;
+    if let Some(present) = &mut page.present {
+        present.leases = leases.map(|first| ArchivedLease::split(&first.leases).0);
+    }
+    Some(page)
+}
+
 impl Observer {
     /// Checks the answer to a request for a page, and adds the page to the archive.
     pub(crate) fn archive_answered(&mut self, slot: usize, archive: &mut Archive, response: &Response) {
         let place = archive.place;
         let checked = match &response.outcome {
-            Ok(Answer::Backup(piece)) => match ChangePage::decode(&piece.bytes) {
+            Ok(Answer::Backup(piece)) => match with_leases(&piece.bytes) {
                 Some(page) => self
                     .check_archive_page(archive, &page)
                     .map_err(|what| format!("{page:?}: {what}")),

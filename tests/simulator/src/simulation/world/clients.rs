@@ -475,7 +475,7 @@ impl World {
         };
         let mut checked = CheckedCommand::new(&command, &Limits::default()).expect("drawn within the limits");
         // Batches mix writes with and without an author.
-        if matches!(command, Command::Delete { .. }) {
+        if matches!(command, Command::Delete { .. }) && self.scenario.plan.begins_with_version_2() {
             checked.set_author(raftkv_protocol::Author::new("client"));
         }
         Some(Request::Write(checked))
