@@ -93,13 +93,22 @@ impl Cluster {
     /// Panics if the system refuses ports or directories.
     #[must_use]
     pub fn prepare_with(count: usize, links: Links, more: &[&str]) -> Cluster {
+        let ports = PortBlock::take().unwrap_or_else(|error| panic!("{error}"));
+        Cluster::prepare_on(ports, count, links, more)
+    }
+
+    /// Like [`Cluster::prepare_with`], on these ports.
+    ///
+    /// # Panics
+    /// Panics if the system refuses ports or directories.
+    #[must_use]
+    pub fn prepare_on(ports: PortBlock, count: usize, links: Links, more: &[&str]) -> Cluster {
         // The build, if necessary, must not count as start time of a node.
         let _ = Binaries::get();
         assert!(
             (1..=NODE_NAMES.len()).contains(&count),
             "a cluster of {count} nodes"
         );
-        let ports = PortBlock::take().unwrap_or_else(|error| panic!("{error}"));
         let directory = tempfile::Builder::new()
             .prefix("raftkv-")
             .tempdir()

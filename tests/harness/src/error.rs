@@ -23,6 +23,12 @@ pub enum HarnessError {
     /// All blocks of ports are taken.
     #[error("no free block of ports on this machine: are hundreds of test processes running?")]
     NoPorts,
+    /// A port that a test cannot choose is taken.
+    #[error("this test needs port {port} of 127.0.0.1: stop the program that listens there")]
+    PortInUse {
+        /// The port.
+        port: u16,
+    },
     /// The system refused an operation.
     #[error("{what}: {source}")]
     System {

@@ -25,7 +25,8 @@ const BLOCK: u16 = 16;
 /// block until it is dropped.
 ///
 /// The block of a failed test stays taken until the process ends. The threads of that test may still run, and their requests
-/// would reach the nodes of the next test with these ports, and make it fail too.
+/// would reach the nodes of the next test with these ports, and make it fail too. A block of [`PortBlock::take_at`] is
+/// always released, because the next test would wait for it for ever.
 #[derive(Debug)]
 pub struct PortBlock {
     first: u16,
@@ -34,7 +35,7 @@ pub struct PortBlock {
 
 impl Drop for PortBlock {
     fn drop(&mut self) {
-        if std::thread::panicking() {
+        if std::thread::panicking() && RANGE.contains(&self.first) {
             std::mem::forget(self.lock.take());
         }
     }
@@ -60,6 +61,32 @@ impl PortBlock {
             }
         }
         Err(HarnessError::NoPorts)
+    }
+
+    /// Takes the block that begins at `first`, for nodes whose data records their addresses. It waits until no other
+    /// test has the block.
+    ///
+    /// # Errors
+    /// Returns an error if another program uses one of the ports, or the temporary directory is not writable.
+    ///
+    /// # Panics
+    /// Panics unless the block lies below those of [`PortBlock::take`].
+    pub fn take_at(first: u16) -> Result<PortBlock, HarnessError> {
+        assert!(
+            first + BLOCK <= RANGE.start,
+            "port {first} may belong to another test"
+        );
+        let lock = File::create(locks()?.join(format!("port-{first}.lock")));
+        let lock = lock.map_err(HarnessError::system("making a port lock"))?;
+        lock.lock()
+            .map_err(HarnessError::system("waiting for a block of ports"))?;
+        match (first..first + BLOCK).find(|&port| !is_free(port)) {
+            Some(port) => Err(HarnessError::PortInUse { port }),
+            None => Ok(PortBlock {
+                first,
+                lock: Some(lock),
+            }),
+        }
     }
 
     /// Returns the port at this position in the block.
