@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Builds the programs of a release unless they exist, and prints their directory. Needs the git history.
 #
-#   build.sh [COMMIT]   default: 57e2480, the first release
+#   build.sh COMMIT
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-commit="${1:-57e2480}"
+commit="$1"
 directory="$(realpath -m "${CARGO_TARGET_DIR:-target}/released/$commit-programs")"
 
 # Only the programs are kept, which are small enough for the cache of CI.

@@ -1,24 +1,23 @@
 #!/usr/bin/env bash
-# Upgrades a cluster of a release to this source tree, one node at a time and under load. Then goes back, upgrades again,
-# and raises the cluster version. The checks are in tests/tests/system/upgrade.
+# Upgrades a cluster of 0.8.0 to this source tree, one node at a time and under load, goes back, and upgrades again. Then checks
+# that nodes of 0.7 are refused, and are upgraded with a full stop. The tests are in tests/tests/system/upgrade.
 #
-#   upgrade.sh [COMMIT]   b0553e4 for version 0.8 (default), 373b7b6 for 0.7, 9ef964f for 0.6, 45f4f0d for 0.5, 9ee599e for 0.4,
-#                         1c00d3f for 0.3, 5f48e0e for 0.2, or 57e2480 for 0.1
-#   RELEASED_BINARIES     directory with the programs of that commit (default: built once by build.sh)
+#   RELEASED_BINARIES   directory with `server` and `kvctl` of 0.8.0 (default: built once by build.sh)
+#   OLDER_BINARIES      the same for 0.7
 set -euo pipefail
-commit="${1:-b0553e4}"
-released="${RELEASED_BINARIES:-$("$(dirname "$0")/build.sh" "$commit")}"
-RELEASED_BINARIES="$(realpath "$released")"
-export RELEASED_BINARIES
+released=b0553e4 older=373b7b6
+build="$(dirname "$0")/build.sh"
+RELEASED_BINARIES="${RELEASED_BINARIES:-$("$build" "$released")}"
+OLDER_BINARIES="${OLDER_BINARIES:-$("$build" "$older")}"
+RELEASED_BINARIES="$(realpath "$RELEASED_BINARIES")"
+OLDER_BINARIES="$(realpath "$OLDER_BINARIES")"
+export RELEASED_BINARIES OLDER_BINARIES
 cd "$(dirname "$0")/../.."
 
 # The tests of the protocol compare all messages with this file, so it must contain the released bytes.
 golden=protocol/tests/wire/golden_v1.txt
-if git show "$commit:$golden" | grep -vxFf "$golden"; then
+if git show "$released:$golden" | grep -vxFf "$golden"; then
     echo "$golden has lost the lines above" >&2
     exit 1
 fi
-# The test of the limits needs a release of cluster version 1.
-skipped=()
-[[ "$("$RELEASED_BINARIES/server" --version)" == *" 0.1.0" ]] || skipped=(--skip upgrade::limits)
-cargo test --workspace --test system upgrade:: -- --ignored --nocapture --test-threads=1 "${skipped[@]}"
+cargo test --workspace --test system upgrade:: -- --ignored --nocapture --test-threads=1

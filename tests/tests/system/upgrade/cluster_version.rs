@@ -1,4 +1,6 @@
 //! The cluster version beside the released programs: who blocks a raise, and what they refuse after it.
+//!
+//! The rolling upgrade runs these checks if this build has a higher cluster version than the release.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,7 +12,7 @@ use std::time::Instant;
 use raftkv_client::ClusterVersion;
 use raftkv_harness::{Cluster, Exit, Kvctl, NODE_NAMES, PATIENCE, Printed, eventually, ok, restore_with};
 
-use super::{Load, NODES, current, released, released_cluster_version};
+use super::{Load, NODES, RELEASED_VERSION, current, released};
 use crate::client::run;
 
 fn kvctl(cluster: &Cluster, load: &Load, node: usize, arguments: &[&str]) -> Printed {
@@ -58,19 +60,7 @@ pub(super) fn assert_raise_is_refused(
             "{name}: {refused:?}"
         );
     }
-    if released_cluster_version() < ClusterVersion::V3 {
-        let limit = kvctl(
-            cluster,
-            load,
-            leader,
-            &["limit", "set", "--prefix=limited/", "--rate=0"],
-        );
-        assert!(
-            limit.stderr.to_lowercase().contains("upgrade all nodes"),
-            "{limit:?}"
-        );
-    }
-    assert_eq!(version(load, leader), Some(released_cluster_version()));
+    assert_eq!(version(load, leader), Some(RELEASED_VERSION));
 }
 
 /// Completes the upgrade of a cluster whose members all run the current program.
@@ -125,11 +115,8 @@ fn released_learner_blocks_the_raise(cluster: &mut Cluster, load: &Load) {
     cluster.node_mut(learner).kill9();
 }
 
-/// The first release with archives knows only cluster version 2. Its files must still have the limits.
+/// The released `kvctl` does not know the new cluster version. Its files must still have the limits.
 fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
-    if released_cluster_version() < ClusterVersion::V2 {
-        return;
-    }
     let directory = cluster.directory().join("released-kvctl");
     fs::create_dir(&directory).expect("a directory");
     let command = |line: &str| {

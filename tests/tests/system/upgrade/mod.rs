@@ -1,11 +1,15 @@
-//! Rolling upgrade from the released programs, back and forth, and the raise of the cluster version, all under
-//! load. `tests/released/upgrade.sh` runs it.
+//! Upgrades from released versions. This file has the rolling upgrade from 0.8.0, back and forth and under load.
+//!
+//! `released.rs` and `crashed_clusters.rs` open what the releases have stored. The ignored tests run the released
+//! programs themselves; `tests/released/upgrade.sh` builds those, and runs the tests.
 
 mod cluster_version;
-mod limits;
+mod crashed_clusters;
 mod new_cluster;
+mod older_releases;
 mod released;
 mod stalls;
+mod stored;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -14,7 +18,7 @@ use std::thread;
 
 use raftkv_client::{Client, ClusterVersion, KeySpan, Revision, WatchEvent, WatchItem};
 use raftkv_harness::{
-    Binaries, Certificates, Cluster, Deadline, Links, PATIENCE, TLS_FLAGS, eventually, wait_for,
+    Binaries, Certificates, Cluster, Deadline, Links, PATIENCE, Printed, TLS_FLAGS, eventually, ok, wait_for,
 };
 use raftkv_protocol::MemberCommand;
 
@@ -26,41 +30,22 @@ const WRITERS: usize = 4;
 /// Flags for frequent flushes and a short log, so that tables and snapshots pass between the versions.
 const SMALL: [&str; 3] = ["--overlay-mib=1", "--log-segment-mib=1", "--log-tail-mib=0"];
 
-/// Log lines of the current and the released version.
-const INSTALLED: [&str; 2] = ["installed a snapshot", "comes from a snapshot now"];
+/// The highest cluster version of 0.8.0.
+const RELEASED_VERSION: ClusterVersion = ClusterVersion::V7;
 
-fn released(program: &str) -> Command {
-    let directory = std::env::var_os("RELEASED_BINARIES").expect("run tests/released/upgrade.sh");
+fn program_in(variable: &str, program: &str) -> Command {
+    let directory = std::env::var_os(variable).expect("run tests/released/upgrade.sh");
     Command::new(PathBuf::from(directory).join(program))
 }
 
-fn released_cluster_version() -> ClusterVersion {
-    let version = released("server")
-        .arg("--version")
-        .output()
-        .expect("it runs")
-        .stdout;
-    // Version 0.2 prints the number of 0.1.
-    if version.ends_with(b" 0.1.0\n") {
-        ClusterVersion::V1
-    } else if version.ends_with(b" 0.3.0\n") {
-        ClusterVersion::V2
-    } else if version.ends_with(b" 0.4.0\n") {
-        ClusterVersion::V3
-    } else if version.ends_with(b" 0.5.0\n") {
-        ClusterVersion::V4
-    } else if version.ends_with(b" 0.6.0\n") {
-        ClusterVersion::V5
-    } else if version.ends_with(b" 0.7.0\n") {
-        ClusterVersion::V6
-    } else {
-        ClusterVersion::V7
-    }
+/// Returns a program of 0.8.0.
+fn released(program: &str) -> Command {
+    program_in("RELEASED_BINARIES", program)
 }
 
 /// Returns whether this build has a higher cluster version than the release.
 fn has_a_raise() -> bool {
-    released_cluster_version() < ClusterVersion::HIGHEST
+    RELEASED_VERSION < ClusterVersion::HIGHEST
 }
 
 fn current() -> Command {
@@ -125,24 +110,23 @@ impl Load {
         assert!(client.lease(lease.id()).await.expect("an answer").is_some());
     }
 
+    fn released_kvctl(&self, arguments: &[&str]) -> Printed {
+        let tls = self
+            .certificates
+            .iter()
+            .flat_map(|files| files.flags(Some("client")));
+        let mut kvctl = released("kvctl");
+        kvctl.args(arguments).args(tls);
+        kvctl.args(["--timeout=20s", "--endpoints", &self.endpoints.join(",")]);
+        kvctl.output().expect("kvctl runs").into()
+    }
+
     fn write_with_released_kvctl(&self, is_over: impl Fn() -> bool) {
         for round in (1..).take_while(|_| !is_over()) {
-            let output = released("kvctl")
-                .args([
-                    "increment",
-                    "sum/kvctl",
-                    "--timeout=20s",
-                    "--endpoints",
-                    &self.endpoints.join(","),
-                ])
-                .args(
-                    self.certificates
-                        .iter()
-                        .flat_map(|files| files.flags(Some("client"))),
-                )
-                .output()
-                .expect("kvctl runs");
-            assert_eq!(output.stdout, format!("{round}\n").as_bytes(), "{output:?}");
+            assert_eq!(
+                ok(self.released_kvctl(&["increment", "sum/kvctl"])),
+                format!("{round}\n")
+            );
         }
     }
 
@@ -198,7 +182,7 @@ impl Load {
 
 /// Replaces each node while it is the leader. The first one catches up by a snapshot of the other version.
 fn replace_all(cluster: &mut Cluster, load: &Load, build: Build) {
-    let snapshots = |cluster: &Cluster| INSTALLED.map(|line| cluster.node(0).output().matches(line).count());
+    let snapshots = |cluster: &Cluster| cluster.node(0).output().matches("installed a snapshot").count();
     let snapshots_before = snapshots(cluster);
     for node in 0..NODES {
         load.lead_and_verify(cluster, node);
@@ -244,6 +228,8 @@ fn upgrade_return_and_raise(mut cluster: Cluster, certificates: Option<Certifica
     };
     (0..NODES).for_each(|node| cluster.node_mut(node).start_with(released("server")));
     (0..NODES).for_each(|node| load.wait_until_ready(node));
+    // The first step of an upgrade. 0.8.0 starts a cluster at version 1 if the report of a node is late.
+    ok(load.released_kvctl(&["cluster-version", "raise"]));
     thread::scope(|scope| {
         let operator = scope.spawn(|| {
             for build in [Build::Current, Build::Released, Build::Current] {

@@ -4,8 +4,6 @@
 //! (`released/make.sh`). The current programs may answer with more fields, never with other values.
 
 use std::fs;
-use std::path::Path;
-use std::process::Command;
 
 use raftkv_client::ClusterVersion;
 use raftkv_harness::{
@@ -14,7 +12,7 @@ use raftkv_harness::{
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::backup::login_key::{forge, is_valid, log_in, stored};
+use super::stored::{assert_same_records, cluster_version, lines, listing, unpack};
 
 /// The commits whose formats are released.
 const RELEASED: [&str; 8] = [
@@ -58,18 +56,6 @@ struct Released {
     directory: TempDir,
     facts: Value,
     ports: PortBlock,
-}
-
-fn unpack(name: &str) -> TempDir {
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/{name}.tar.gz"));
-    let directory = tempfile::tempdir().expect("a directory for the files");
-    let unpacked = Command::new("tar")
-        .arg("xzf")
-        .arg(archive)
-        .current_dir(directory.path())
-        .status();
-    assert!(unpacked.expect("tar runs").success());
-    directory
 }
 
 impl Released {
@@ -130,55 +116,11 @@ impl Released {
     }
 }
 
-fn lines(text: &str) -> Vec<Value> {
-    let parse = |line| serde_json::from_str(line).expect("a line is a JSON document");
-    text.lines().filter(|line| !line.is_empty()).map(parse).collect()
-}
-
-fn url(node: &Node, path: &str) -> String {
-    format!("http://127.0.0.1:{}{path}", node.http_port())
-}
-
-fn listing(node: &Node, query: &str) -> Vec<Value> {
-    let answer = ureq::get(url(node, &format!("/v1/kv?prefix={query}")))
-        .header("Accept", "application/x-ndjson")
-        .call();
-    let text = answer.expect("a listing").body_mut().read_to_string();
-    lines(&text.expect("a whole listing"))
-}
-
-/// Each field of the released answer has the same value today.
-#[track_caller]
-fn assert_same_records(now: &[Value], released: &[Value]) {
-    assert!(!released.is_empty(), "the released version stored something");
-    assert_eq!(now.len(), released.len(), "number of records");
-    for (now, released) in now.iter().zip(released) {
-        let fields = released.as_object().expect("a record is an object");
-        for (name, value) in fields {
-            assert_eq!(&now[name], value, "field {name} of {released}");
-        }
-    }
-}
-
-fn cluster_version(node: &Node) -> Value {
-    lines(&ok(node.kvctl().run(&["cluster-version", "-o", "json"])))[0]["cluster_version"].take()
-}
-
-/// Runs `check` at the cluster version of the release, after the raise, after a replay of the log, and after a flush.
-fn before_and_after_the_raise(commit: &str, mut node: Node, mut check: impl FnMut(&Node)) {
-    let version = match commit {
-        WITH_SAFE_RETRIES => ClusterVersion::V7,
-        WITH_DISK_STATES => ClusterVersion::V6,
-        WITH_BOUNDS => ClusterVersion::V5,
-        WITH_QUOTAS => ClusterVersion::V4,
-        WITH_LIMITS => ClusterVersion::V3,
-        WITH_USERS => ClusterVersion::V2,
-        _ => ClusterVersion::V1,
-    };
-    assert_eq!(cluster_version(&node), version.0);
+/// Runs `check` after the node has raised the cluster version by itself, after a replay of the log, and after a flush.
+fn check_across_restarts(mut node: Node, mut check: impl FnMut(&Node)) {
+    assert_eq!(cluster_version(&node), ClusterVersion::LOWEST_SERVING.0);
     check(&node);
     ok(node.kvctl().run(&["cluster-version", "raise"]));
-    check(&node);
     let mut restart = |node: &mut Node| {
         node.start();
         node.wait_until_ready(Deadline::seconds(READY_SECONDS));
@@ -216,7 +158,7 @@ fn assert_same_state(node: &Node, released: &Released) {
 
 fn assert_same_receipt(node: &Node, released: &Released) {
     // The write that this key names was applied by the released version: it is answered, not applied again.
-    let repeated = ureq::post(url(node, "/v1/increment"))
+    let repeated = ureq::post(node.url("/v1/increment"))
         .header("Idempotency-Key", "order-17")
         .send(r#"{"key":"sold","by":5}"#);
     let text = repeated.expect("an answer").body_mut().read_to_string();
@@ -244,7 +186,7 @@ fn data_directories_of_released_versions_open_whole() {
     for commit in RELEASED {
         let released = Released::unpack(commit);
         let mut revisions = (released.fact("last") + 1..).step_by(2);
-        before_and_after_the_raise(commit, released.serve("node"), |node| {
+        check_across_restarts(released.serve("node"), |node| {
             assert_same_state(node, &released);
             // From cluster version 5 on, that receipt belongs to a name of the access file. Another test has one of a user.
             if ![WITH_BOUNDS, WITH_DISK_STATES, WITH_SAFE_RETRIES].contains(&commit) {
@@ -302,7 +244,7 @@ fn backups_of_released_versions_are_restored_whole() {
             "backup",
             &["--id", "n1", "--data-dir", "restored"],
         ));
-        before_and_after_the_raise(commit, released.serve("restored"), |node| {
+        check_across_restarts(released.serve("restored"), |node| {
             assert_same_records(&listing(node, ""), &released.records(released.fact("saved")));
             assert!(write(node) > Some(released.fact("saved")));
         });
@@ -314,7 +256,7 @@ fn an_encrypted_backup_of_a_released_version_is_restored_with_its_rate_limit() {
     let released = Released::unpack(WITH_LIMITS);
     let flags = ["--id", "n1", "--data-dir", "restored", "--key-file", "backup.key"];
     ok(restore(released.directory.path(), "encrypted.backup", &flags));
-    before_and_after_the_raise(WITH_LIMITS, released.serve("restored"), |node| {
+    check_across_restarts(released.serve("restored"), |node| {
         assert_same_records(&listing(node, ""), &released.records(released.fact("saved")));
         let limits = ok(node.kvctl().run(&["limit", "list", "-o", "json"]));
         assert!(limits.contains("alice") && limits.contains("1000"), "{limits}");
@@ -336,13 +278,13 @@ fn assert_same_owners(commit: &str) {
         (&expected["name"], &expected["leases"]),
         (&"alice".into(), &1.into())
     );
-    before_and_after_the_raise(commit, released.serve("node"), |node| {
+    check_across_restarts(released.serve("node"), |node| {
         let quotas = ok(node.kvctl().run(&["quota", "list", "-o", "json"]));
         assert_same_records(&[of_alice(&quotas)], std::slice::from_ref(&expected));
 
         // Another client has used the same idempotency key for another write.
         ok(node.kvctl().run(&["auth", "enable"]));
-        let repeated = ureq::post(url(node, "/v1/increment"))
+        let repeated = ureq::post(node.url("/v1/increment"))
             .header(
                 "Authorization",
                 format!("Bearer {}", released.read("alice.token").trim()),
@@ -402,29 +344,6 @@ fn users_of_a_released_version_log_in() {
 }
 
 #[test]
-fn the_raise_ends_the_key_of_login_tokens_that_a_released_version_puts_into_backups() {
-    let released = Released::unpack(WITH_USERS);
-    let mut node = released.serve("node");
-    let root = format!("--token={}", released.read("root.token").trim());
-    let alice = |node: &Node| log_in(node, "alice", "password of alice");
-    ok(node.kvctl().run(&["auth", "enable"]));
-    let (token, backup) = (alice(&node), node.kvctl().output(&["backup", "-", &root], b""));
-    assert!(backup.status.success() && forge(&backup.stdout, "alice", &token).is_none());
-    // A backup of version 0.3 has the rows of the LSM store.
-    let forged = forge(&stored(&released.directory.path().join("node")), "alice", &token);
-    let forged = forged.expect("the node has the key");
-    assert!(is_valid(&node, &forged));
-    ok(node.kvctl().run(&["cluster-version", "raise", &root]));
-    let token = alice(&node);
-    assert!(is_valid(&node, &token) && !is_valid(&node, &forged));
-    node.kill9();
-    node.start();
-    node.wait_until_ready(Deadline::seconds(READY_SECONDS));
-    alice(&node);
-    assert!(is_valid(&node, &token), "the key is replaced only once");
-}
-
-#[test]
 fn a_directory_of_server_etcd_opens_with_the_keys_of_both_stores() {
     let released = Released::unpack(WITH_USERS);
     let node = released.serve_as_etcd();
@@ -472,70 +391,21 @@ fn export_of_a_released_version_is_imported_whole() {
     assert_same_records(&records(again), &records(&export));
 }
 
+/// Version 1 has no commands for a migration.
 #[test]
-fn a_migration_into_an_upgraded_cluster_needs_the_raise() {
+fn a_cluster_that_had_version_1_takes_a_migration() {
     let source = Cluster::start(1);
     assert_eq!(source.set(0, "moved/a", "1").status, 200);
     let released = Released::unpack(WITH_AUTHORS);
     let node = released.serve("node");
-    let from = source.url(0, "");
-    let migrate = || {
-        node.kvctl().run(&[
-            "migrate",
-            "--from-etcd",
-            &from,
-            "--prefix=moved/",
-            "--force",
-            "--finish",
-            "--quiet-for=0s",
-        ])
-    };
-
-    let refused = migrate();
-    assert!(
-        refused.code != Some(0) && refused.stderr.contains("kvctl cluster-version raise"),
-        "{refused:?}"
-    );
-    assert_same_state(&node, &released);
-    assert_same_receipt(&node, &released);
-    ok(node.kvctl().run(&["cluster-version", "raise"]));
-    ok(migrate());
+    let from = format!("--from-etcd={}", source.url(0, ""));
+    ok(node.kvctl().run(&[
+        "migrate",
+        &from,
+        "--prefix=moved/",
+        "--force",
+        "--finish",
+        "--quiet-for=0s",
+    ]));
     assert_eq!(ok(node.kvctl().run(&["get", "moved/a"])), "1\n");
-}
-
-#[test]
-fn a_large_delete_needs_portions_until_the_raise() {
-    let released = Released::unpack(WITH_AUTHORS);
-    let node = released.serve("node");
-    let run = |line: &str| {
-        node.kvctl()
-            .run(&Vec::from_iter(line.split(' ').chain(["--timeout", "60s"])))
-    };
-    let fill = |keys| {
-        for number in 0..keys {
-            let set = ["set", &format!("large/{number}"), "--timeout", "60s"];
-            ok(node.kvctl().run_with_input(&set, &vec![b'v'; 2 << 20]));
-        }
-    };
-    // Deletes `large/` with `prev_kv` through the etcd API, and returns the number of revisions that this takes.
-    let revisions_of_delete = |keys: usize| {
-        let before = write(&node).expect("a revision") + 1;
-        let request = r#"{"key":"bGFyZ2Uv","range_end":"bGFyZ2Uw","prev_kv":true}"#;
-        let answer = ureq::post(url(&node, "/v3/kv/deleterange")).send(request);
-        let answer: Value =
-            serde_json::from_reader(answer.expect("an answer").into_body().into_reader()).expect("JSON");
-        assert_eq!(answer["prev_kvs"].as_array().map(Vec::len), Some(keys));
-        write(&node).expect("a revision") - 1 - before
-    };
-    fill(17);
-    let refused = run("delete -p large/");
-    assert!(refused.stderr.contains("--in-portions"), "{}", refused.stderr);
-    assert!(ok(run("delete -p large/ --in-portions")).starts_with("deleted 17 keys"));
-    fill(3);
-    assert!(revisions_of_delete(3) > 1);
-    ok(run("cluster-version raise"));
-    fill(3);
-    assert_eq!(revisions_of_delete(3), 1);
-    fill(17);
-    assert!(ok(run("delete -p large/")).starts_with("deleted 17 keys"));
 }
