@@ -102,8 +102,10 @@ def configuration_header(cluster_version: int) -> bytes:
 
 
 def decode_configuration(entry: Entry) -> Configuration:
-    version = entry.payload[2] if entry.payload[1] == 3 else 1
-    header = configuration_header(version)
+    # The first format has no header, and ends after the members. Commit 57e2480 writes it whenever it suffices.
+    has_header = entry.payload[0] == 0
+    version = entry.payload[2] if entry.payload.startswith(b"\0\3") else 1
+    header = configuration_header(version) if has_header else b""
     if not entry.payload.startswith(header):
         raise ValueError(f"entry {entry.index} has an unknown format")
     fields = io.BytesIO(entry.payload[len(header) :])
@@ -117,6 +119,8 @@ def decode_configuration(entry: Entry) -> Configuration:
 
     number()
     cluster_id = fields.getvalue()[: fields.tell()]
+    if not has_header:
+        return Configuration(entry.index, version, cluster_id, is_joint=False)
     number()  # history epoch
     for _ in range(number()):
         skip_text()  # name
