@@ -171,8 +171,7 @@ pub enum Command<'a> {
 }
 
 impl Command<'_> {
-    /// Like [`CheckedCommand::grows_the_store`]. Unstable: only for the crates of raftkv.
-    #[doc(hidden)]
+    /// Like [`CheckedCommand::grows_the_store`].
     #[must_use]
     pub fn grows_the_store(&self) -> bool {
         grows(self)

@@ -206,8 +206,7 @@ impl FrameDecoder {
         frame
     }
 
-    /// Gives up the frame whose body has arrived in part; `None`: there is none. The method is unstable.
-    #[doc(hidden)]
+    /// Gives up the frame whose body has arrived in part; `None`: there is none.
     pub fn skip_body(&mut self) -> Option<SkippedBody> {
         let Expecting::Body { length, checksum } = self.expecting else {
             return None;

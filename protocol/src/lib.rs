@@ -52,7 +52,6 @@ mod foreign;
 mod frame;
 mod handshake;
 mod history;
-#[doc(hidden)]
 pub mod internal;
 mod kv;
 mod limits;

@@ -173,8 +173,7 @@ pub enum RosterRequest {
     List,
     /// Changes the list. Executed by the leader.
     Change(RosterChange),
-    /// Its answer is [`Answer::Members`](crate::Answer::Members). Unstable.
-    #[doc(hidden)]
+    /// Its answer is [`Answer::Members`](crate::Answer::Members).
     Place(crate::internal::Placement),
 }
 

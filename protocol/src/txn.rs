@@ -406,7 +406,6 @@ pub fn unwrap_omitted(result: OpResult) -> (OpResult, bool) {
 
 impl<'a> Op<'a> {
     /// The keys that the operation reads or writes; `None`: it is a nested transaction.
-    #[doc(hidden)]
     #[must_use]
     pub fn keys(&self) -> Option<Keys<'a>> {
         match *self {

@@ -35,7 +35,6 @@ pub struct Cluster {
     /// The members whose removal is known to be committed.
     pub removed: Vec<u64>,
     /// The keys of the API v2 that may exist. That store also has the members, so one pass finds both.
-    #[doc(hidden)]
     pub v2_keys: BTreeSet<String>,
 }
 

@@ -184,14 +184,6 @@ impl<R: Read + Seek> Database<R> {
         self.decoded(schema::MEMBERS, |value| serde_json::from_slice(&value).ok())
     }
 
-    /// Returns whether an alarm is raised. etcd then refuses some or all writes.
-    ///
-    /// # Errors
-    /// If the file cannot be read or is damaged.
-    pub fn has_alarm(&mut self) -> io::Result<bool> {
-        Ok(self.reader.rows(schema::ALARMS)?.next()?.is_some())
-    }
-
     /// The alarms that are raised.
     ///
     /// # Errors

@@ -81,8 +81,7 @@ impl StatePart {
         block_of(self)
     }
 
-    /// Encodes a [`StatePart::Leases`] with their callers. The function is unstable.
-    #[doc(hidden)]
+    /// Encodes a [`StatePart::Leases`] with their callers.
     #[must_use]
     pub fn encode_leases(leases: &[ArchivedLease]) -> Vec<u8> {
         let (leases, callers) = ArchivedLease::split(leases);
@@ -145,8 +144,7 @@ impl<R: Read> StateReader<R> {
         self.time_us
     }
 
-    /// Takes the callers of the last [`StatePart::Leases`]. The method is unstable.
-    #[doc(hidden)]
+    /// Takes the callers of the last [`StatePart::Leases`].
     pub fn take_callers(&mut self) -> Vec<Option<Owner>> {
         std::mem::take(&mut self.callers)
     }

@@ -77,8 +77,6 @@ impl KeyMaker {
     }
 }
 
-/// These methods are unstable.
-#[doc(hidden)]
 impl CheckedCommand {
     /// The terms of the idempotency key, if the command has any.
     #[must_use]

@@ -34,8 +34,7 @@ pub(super) fn split(encoded: &[u8]) -> (Option<u64>, &[u8]) {
 }
 
 impl Command<'_> {
-    /// The bytes by which the commands under one idempotency key are compared. Unstable.
-    #[doc(hidden)]
+    /// The bytes by which the commands under one idempotency key are compared.
     #[must_use]
     pub fn without_drawn_id(encoded: &[u8]) -> &[u8] {
         split(key_terms::split(encoded).1).1
@@ -80,8 +79,6 @@ impl Command<'_> {
     }
 }
 
-/// These methods are unstable.
-#[doc(hidden)]
 impl CheckedCommand {
     /// Returns whether the command creates a lease or session, and leaves its id to the server.
     #[must_use]

@@ -35,7 +35,6 @@ impl<'a> Command<'a> {
     /// Visits the parts of the command in their order, also below an idempotency key and in nested transactions.
     /// A [`CheckedCommand`](crate::CheckedCommand) can be decoded completely. In any other command, nested bytes that
     /// cannot count as [`Part::Administration`], so that they never pass a check of permissions.
-    #[doc(hidden)]
     pub fn walk(&self, mut visit: impl FnMut(Part<'_, 'a>)) {
         let Ok(()) = self.try_walk(&mut |part| {
             visit(part);
@@ -44,7 +43,6 @@ impl<'a> Command<'a> {
     }
 
     /// Like [`Command::walk`], but ends at the first error of `visit`.
-    #[doc(hidden)]
     pub fn try_walk<E>(&self, visit: &mut impl FnMut(Part<'_, 'a>) -> Result<(), E>) -> Result<(), E> {
         match self {
             Command::Put { key, .. } | Command::Delete { key, .. } => visit(Part::Key(key)),

@@ -79,8 +79,7 @@ pub fn doubtful_lines(text: &str) -> Vec<(usize, &'static str)> {
         .collect()
 }
 
-/// Returns the lines of `old` that `new` has too, apart from spacing and comments. The function is unstable.
-#[doc(hidden)]
+/// Returns the lines of `old` that `new` has too, apart from spacing and comments.
 #[must_use]
 pub fn common_lines(old: &str, new: &str) -> String {
     let [old, new] = [old, new].map(lines);

@@ -61,8 +61,7 @@ impl Addresses {
         Some(Addresses(ordered))
     }
 
-    /// Rotates the order so that `last` comes last, if it is one of the addresses. Unstable.
-    #[doc(hidden)]
+    /// Rotates the order so that `last` comes last, if it is one of the addresses.
     #[must_use]
     pub fn ending_with(mut self, last: SocketAddr) -> Addresses {
         let place = self.0.iter().position(|address| *address == last);

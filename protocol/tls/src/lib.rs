@@ -43,7 +43,6 @@ pub mod text;
 pub mod token;
 
 /// Items that only the crates of raftkv use. This module is unstable: any release can change its interface.
-#[doc(hidden)]
 pub mod internal {
     #[cfg(feature = "mint")]
     pub use crate::mint::list::RevocationList;

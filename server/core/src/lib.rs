@@ -8,11 +8,8 @@
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod data_directory;
-#[doc(hidden)]
 pub mod internal;
-#[doc(hidden)]
 pub mod jobs;
-#[doc(hidden)]
 pub mod life;
 pub mod rate_limits;
 pub mod recovery;
@@ -43,7 +40,6 @@ re_export! {
     use raftkv_log::identity_file = "../../log/src/identity_file.rs";
     pub use raftkv_log::log = "../../log/src/log/mod.rs";
     pub use raftkv_log::membership = "../../log/src/membership/mod.rs";
-    #[doc(hidden)]
     pub use raftkv_log::system = "../../log/src/system.rs";
 
     pub use raftkv_store::client = "../../store/src/client.rs";

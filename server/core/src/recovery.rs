@@ -235,8 +235,7 @@ pub fn begin_anew<B: Base, D: Disk>(
     begin_anew_at((disk, log), (base, history), name, (successor, Moment::default())).map(|new| new.begun)
 }
 
-/// What an operator has decided about the cluster whose data a new one continues (R110). Unstable.
-#[doc(hidden)]
+/// What an operator has decided about the cluster whose data a new one continues (R110).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Succession {
     /// The old cluster may live on, as during a test restore.
@@ -246,8 +245,7 @@ pub enum Succession {
     Superseding,
 }
 
-/// Result of [`begin_anew_at`]. Unstable.
-#[doc(hidden)]
+/// Result of [`begin_anew_at`].
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     /// Its member and its first revision.
@@ -256,8 +254,7 @@ pub struct NewCluster {
     pub superseded: Option<ClusterId>,
 }
 
-/// The occasion on which a new cluster begins. Unstable.
-#[doc(hidden)]
+/// The occasion on which a new cluster begins.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Moment {
     /// The time in microseconds since 1970.
@@ -268,8 +265,7 @@ pub struct Moment {
     pub succession: Succession,
 }
 
-/// Like [`begin_anew`], with the time and the decision of the operator. Unstable.
-#[doc(hidden)]
+/// Like [`begin_anew`], with the time and the decision of the operator.
 pub fn begin_anew_at<B: Base, D: Disk>(
     (disk, log): (&D, LogConfig),
     (base, history): (&B, &History<D>),

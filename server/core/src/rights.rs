@@ -257,7 +257,9 @@ impl Edition {
         let freshness = Freshness {
             has_caught_up,
             knows_users,
-            must_catch_up: !node.knows_cluster() || (can_ask && node.leader_term(now).is_some()) || !knows_users,
+            must_catch_up: !node.knows_cluster()
+                || (can_ask && node.leader_term(now).is_some())
+                || !knows_users,
             may_lag: users.is_enabled() || is_follower,
         };
         let identity = |users: &AuthState| (users.revision(), users.is_enabled());
@@ -297,8 +299,7 @@ impl Edition {
         self.freshness.must_catch_up
     }
 
-    /// Returns whether authentication may seem disabled only because the node is starting. The method is unstable.
-    #[doc(hidden)]
+    /// Returns whether authentication may seem disabled only because the node is starting.
     #[must_use]
     pub fn may_miss_users(&self) -> bool {
         !self.users.is_enabled() && !self.freshness.knows_users

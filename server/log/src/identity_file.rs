@@ -22,7 +22,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, SmallFile, SmallFileError};
 
-#[doc(hidden)]
 pub const FILE: SmallFile = SmallFile {
     name: "identity",
     temporary_name: "identity.new",
@@ -36,7 +35,6 @@ const HAS_HAD_LOG: u16 = 1 << 15;
 
 /// Fields of the file; its text is the node's name.
 #[derive(Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Fields {
     #[serde(with = "postcard::fixint::le")]
     pub version: u16,
@@ -47,7 +45,6 @@ pub struct Fields {
 }
 
 /// Reads the file as a build does that knows cluster versions up to `highest`; `None`: it does not exist.
-#[doc(hidden)]
 pub fn read(disk: &impl Disk, highest: ClusterVersion) -> Result<Option<(Fields, String)>, SmallFileError> {
     let supported = u16::from(highest.0);
     match FILE.read::<Fields>(disk)? {
@@ -62,7 +59,6 @@ pub fn read(disk: &impl Disk, highest: ClusterVersion) -> Result<Option<(Fields,
 
 /// Durably closes the directory to builds that do not know `version`. A directory without the file is being
 /// restored; its new log raises the version later.
-#[doc(hidden)]
 pub fn raise_version(disk: &impl Disk, version: ClusterVersion) -> io::Result<()> {
     if version == ClusterVersion::V1 || mutant("directory_keeps_its_version") {
         return Ok(());

@@ -45,7 +45,6 @@ pub(crate) fn start_writeback(file: &File, offset: u64, length: u64) {
 }
 
 /// The errors by which a file system reports wrong data or metadata. ext4 and XFS use both.
-#[doc(hidden)]
 pub const CORRUPTION_ERRORS: &[Errno] = &[
     Errno::BADMSG,
     #[cfg(target_os = "linux")]

@@ -79,8 +79,7 @@ impl Config {
     }
 
     /// Interval between heartbeats while all members answer them. Three of them fit into the time-out of any voter and
-    /// into a lease, and four into the configured time-out. Unstable.
-    #[doc(hidden)]
+    /// into a lease, and four into the configured time-out.
     #[must_use]
     pub fn rest_interval(&self) -> Duration {
         let longest = (self.least_election_timeout / 3).min(self.election_timeout / 4);

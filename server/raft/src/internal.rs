@@ -1,4 +1,4 @@
-//! Items that only the crates of raftkv need. **They are unstable:** any release can change or remove them.
+//! What a replica needs beyond the usual steps of Raft.
 
 use crate::role::Role;
 use crate::{ChangeChecks, ChangeError, Configuration, EntryId, NodeId, PeerProgress, Raft, StepDown, Time};

@@ -160,7 +160,6 @@ mod apply;
 mod change;
 mod config;
 mod inspect;
-#[doc(hidden)]
 pub mod internal;
 mod lease;
 mod log;

@@ -21,8 +21,6 @@ pub struct Round(pub u64);
 
 impl Round {
     /// A number that no round has, so an answer with it confirms nothing. A heartbeat with it asks for no answer.
-    /// Unstable: only for the crates of raftkv.
-    #[doc(hidden)]
     pub const NONE: Round = Round(0);
 
     /// The number before the first round of `term`.

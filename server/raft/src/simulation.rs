@@ -23,8 +23,7 @@
 //! `planted!` lines, and a product build omits them. Wrong logic that does not fit into the line belongs in a
 //! `planted.rs` beside or below the module, under `cfg(any(test, feature = "simulation"))`.
 
-/// Plants a bug in one line; the documentation of `simulation` has the forms. Unstable: only for the crates of
-/// raftkv. The `cfg` refers to the calling crate, like that of its `planted.rs`.
+/// Plants a bug in one line; the documentation of `simulation` has the forms. The `cfg` refers to the calling crate, like that of its `planted.rs`.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __planted {
@@ -40,7 +39,6 @@ macro_rules! __planted {
     };
 }
 
-#[doc(hidden)]
 pub use __planted as planted;
 
 /// Whether the hooks work in this build.
@@ -137,8 +135,7 @@ mod active {
         });
     }
 
-    /// Returns whether this thread forces rare behaviour, which only runs of the simulator do. Unstable.
-    #[doc(hidden)]
+    /// Returns whether this thread forces rare behaviour, which only runs of the simulator do.
     #[inline]
     #[must_use]
     pub fn is_buggify_on() -> bool {
@@ -201,9 +198,8 @@ pub const fn buggify(_name: &'static str) -> bool {
     false
 }
 
-/// Returns whether this thread forces rare behaviour: never in a product build. Unstable.
+/// Returns whether this thread forces rare behaviour: never in a product build.
 #[cfg(not(feature = "simulation"))]
-#[doc(hidden)]
 #[inline(always)]
 #[must_use]
 pub const fn is_buggify_on() -> bool {

@@ -106,8 +106,6 @@ impl Raft {
     }
 
     /// Requests a snapshot for a peer although the log has its next entry. An acknowledgement of the peer ends that.
-    /// Unstable: only for the crates of raftkv.
-    #[doc(hidden)]
     pub fn send_snapshot(&mut self, peer: crate::NodeId) {
         if let Role::Leader(leader) = &mut self.role {
             leader.send_snapshot(peer);

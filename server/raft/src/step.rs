@@ -53,7 +53,6 @@ impl Raft {
 
     /// Returns whether a leader has shown that this node has lost entries that it had acknowledged (R99). The node
     /// then ignores all messages and never campaigns. The caller must durably give up its identity.
-    #[doc(hidden)]
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.shared.is_behind
@@ -61,7 +60,6 @@ impl Raft {
 
     /// The leader of the present term that this node ignores, because it lacks a committed entry of this node, or is the
     /// second leader of the term (R19). Raft cannot tell which of the two nodes has lost data; the caller decides that.
-    #[doc(hidden)]
     #[must_use]
     pub fn rejected_leader(&self) -> Option<NodeId> {
         self.shared.rejected_leader
@@ -69,13 +67,11 @@ impl Raft {
 
     /// Lets campaigns leave out the terms below `term`. A node that starts from an older copy has forgotten its later
     /// terms, and no election may use one of them again (R109).
-    #[doc(hidden)]
     pub fn set_least_campaign_term(&mut self, term: Term) {
         self.shared.least_campaign_term = term;
     }
 
     /// The first entry that this node has appended as the present leader.
-    #[doc(hidden)]
     #[must_use]
     pub fn term_start(&self) -> Option<crate::EntryId> {
         let Role::Leader(leader) = &self.role else {
@@ -87,7 +83,6 @@ impl Raft {
 
     /// Compares the committed entries with the [`Raft::term_start`] of another node. A snapshot would replace them
     /// without showing a conflict.
-    #[doc(hidden)]
     pub fn check_term_start(&mut self, now: Time, leader: NodeId, theirs: crate::EntryId) {
         // Only a leader that is not older than the own term must have all that this node knows to be committed. A deposed
         // leader lacks such entries every day.
@@ -102,7 +97,6 @@ impl Raft {
 
     /// Rejects the sender of this snapshot, because the caller has found that its state does not continue the own one
     /// (R109). The last entry of a snapshot cannot show that. An offer that would not be installed has no effect.
-    #[doc(hidden)]
     pub fn refuse_other_history(&mut self, now: Time, offer: crate::SnapshotOffer) {
         if self.snapshot_part(now, offer) == crate::SnapshotVerdict::Accepted {
             self.reject_leader(now, offer.from);

@@ -23,19 +23,7 @@ pub struct FilesChecked {
     pub damage: Vec<String>,
 }
 
-/// Verifies all files. Calls `rest` with the number of bytes after each read, so that it can limit the rate
-/// or stop the verification. `None`: it was stopped. Files that are compacted, trimmed or overwritten
-/// meanwhile do not count as damaged.
-pub fn check_cold_files<D: Disk>(
-    log: &LogReader<D>,
-    base: &impl Base,
-    history: &History<D>,
-    rest: &mut dyn FnMut(u64) -> ControlFlow<()>,
-) -> Option<FilesChecked> {
-    check_and_locate(log, base, history, rest).map(|(checked, _)| checked)
-}
-
-/// Like [`check_cold_files`], but also locates the damage of the log. Its description is the first one.
+/// Reads the next cold files and checks them. It also locates the damage of the log, whose description is the first one.
 pub fn check_and_locate<D: Disk>(
     log: &LogReader<D>,
     base: &impl Base,

@@ -2,12 +2,9 @@
 //! machine, and returns outputs, such as answers and work for the disk.
 //!
 //! Begin with `replica/interface/`, and then follow a write through `replica/writing/writes.rs` and `replica/formed/apply.rs`.
-//!
-//! **This crate is unstable.** Programs use its items through `raftkv-core`, which has the released paths.
 
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
-#[doc(hidden)]
 pub mod answer_size;
 pub mod cold_files;
 pub mod replica;

@@ -2,8 +2,6 @@
 //! its changes ([`watch`]).
 //!
 //! Begin with `store/apply/`, which applies an entry to the memtable, and `store/flush/`, which makes a memtable durable.
-//!
-//! **This crate is unstable.** Programs use its items through `raftkv-core`, which has the released paths.
 
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 

@@ -58,8 +58,7 @@ impl Authority {
         self.sign_list(&list)
     }
 
-    /// Returns the serial numbers of the certificates in a text that this authority has issued; at least one. Unstable.
-    #[doc(hidden)]
+    /// Returns the serial numbers of the certificates in a text that this authority has issued; at least one.
     pub fn serials(&self, certificates: &str) -> Result<Vec<Vec<u8>>, MintError> {
         let (name, mut serials) = (self.name()?, Vec::new());
         for certificate in parse(certificates)? {
@@ -78,8 +77,7 @@ impl Authority {
         }
     }
 
-    /// Reads what this authority has revoked in the lists of a text. Unstable.
-    #[doc(hidden)]
+    /// Reads what this authority has revoked in the lists of a text.
     pub fn read_list(&self, text: &str) -> Result<RevocationList, MintError> {
         let (name, mut own) = (self.name()?, RevocationList::default());
         for list in pem::all::<CertificateRevocationListDer<'_>>(text.as_bytes())? {
@@ -95,8 +93,7 @@ impl Authority {
         }
     }
 
-    /// Returns a list in PEM form. Unstable.
-    #[doc(hidden)]
+    /// Returns a list in PEM form.
     pub fn sign_list(&self, list: &RevocationList) -> Result<String, MintError> {
         // Nodes recognise an outdated list by its date, so that must grow even within a second, or with a slow clock.
         let earliest = list

@@ -8,7 +8,6 @@
 //! ```
 
 pub mod damage_record;
-#[doc(hidden)]
 pub mod fence;
 pub mod identity;
 pub mod origin;

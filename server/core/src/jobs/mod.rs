@@ -1,4 +1,4 @@
-//! The jobs that workers run for the outputs of the replica. **This module is unstable.**
+//! The jobs that workers run for the outputs of the replica.
 //!
 //! Each job is one function from an output and the files to an input. The threads of the server and the coroutines of the
 //! simulator only decide when these functions run, so the searches cover the order of their file operations.

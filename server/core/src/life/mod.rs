@@ -1,4 +1,4 @@
-//! The life of a data directory: what does a start do with the files that it finds? **This module is unstable.**
+//! The life of a data directory: what does a start do with the files that it finds?
 //!
 //! ```text
 //! survey(directory)       -> Facts   only reads; damage and errors are values

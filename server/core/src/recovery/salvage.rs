@@ -101,8 +101,7 @@ impl<D: Disk> Remains<D> {
     }
 
     /// Like [`Remains::survey`]. With the number of the store it also uses its history and the copy of its flush
-    /// metadata. Unstable.
-    #[doc(hidden)]
+    /// metadata.
     pub fn survey_store(
         disk: &D,
         base: &Path,
@@ -161,8 +160,7 @@ impl<D: Disk> Remains<D> {
         })
     }
 
-    /// Adds the intact rows and entries of other directories of the same cluster. Unstable.
-    #[doc(hidden)]
+    /// Adds the intact rows and entries of other directories of the same cluster.
     pub fn combined(self, others: Vec<Remains<D>>) -> Result<Remains<D>, RecoveryError> {
         if others.is_empty() {
             return Ok(self);
@@ -270,8 +268,7 @@ impl<D: Disk> Remains<D> {
         std::iter::once(self).chain(&self.others)
     }
 
-    /// The cluster to which the directory belongs. Unstable.
-    #[doc(hidden)]
+    /// The cluster to which the directory belongs.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         let stored = self.metadata().and_then(|flushed| flushed.configurations.last());

@@ -7,7 +7,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Anchor {
     pub path: PathBuf,
     pub handle: File,

@@ -15,8 +15,7 @@ const RESOLUTION: Duration = Duration::from_secs(2);
 
 impl RealDisk {
     /// Advances the times of all files whose content can change at the same size. Tables and value files only grow, so
-    /// the folders in a store are left out. Unstable.
-    #[doc(hidden)]
+    /// the folders in a store are left out.
     pub fn advance_file_times(&self) -> io::Result<()> {
         advance_in(self.path(), true)
     }

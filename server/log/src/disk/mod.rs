@@ -8,10 +8,8 @@ mod aligned;
 mod anchor;
 // Hooks for the unit tests of the server. They exist only in debug builds; a feature would compile both
 // crates once more.
-#[doc(hidden)]
 pub mod crash;
 mod file_times;
-#[doc(hidden)]
 pub mod hang;
 mod operation;
 mod real;
@@ -20,9 +18,7 @@ mod small_file;
 use std::io;
 
 pub use aligned::AlignedBuffer;
-#[doc(hidden)]
 pub use anchor::Anchor;
-#[doc(hidden)]
 pub use operation::{Operation, errno_of};
 pub use real::{DataDirectoryError, RealDisk, RealFile};
 pub use real::{LOCK_FILE, create_private_directory, free_bytes_of};
@@ -35,7 +31,6 @@ pub use simulated::{
 };
 
 /// Returns whether the disk is full or the quota is used up.
-#[doc(hidden)]
 pub fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -44,11 +39,9 @@ pub fn is_full(error: &io::Error) -> bool {
 }
 
 /// Advice after a write that has failed for lack of space although the volume has enough.
-#[doc(hidden)]
 pub const OTHER_LIMITS: &str = "Check the inodes of the volume (df -i), its quotas, and its thin pool";
 
 /// Explains a write that has failed for lack of space; `None`: so little is free that this is the likely cause.
-#[doc(hidden)]
 pub fn other_limit(free_bytes: u64) -> Option<String> {
     const MUCH_FREE_BYTES: u64 = 64 << 20;
     let free = match free_bytes {
@@ -86,17 +79,15 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn sync_directory(&self) -> io::Result<()>;
     /// Free space in bytes; [`u64::MAX`]: unknown.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Size of the volume in bytes; [`u64::MAX`]: unknown. The method is unstable.
-    #[doc(hidden)]
+    /// Size of the volume in bytes; [`u64::MAX`]: unknown.
     fn volume_bytes(&self) -> io::Result<u64> {
         Ok(u64::MAX)
     }
 }
 
-/// A disk with subdirectories, for the code that moves files aside. Unstable.
+/// A disk with subdirectories, for the code that moves files aside.
 ///
 /// [`Disk::list`] also names the folders. [`Disk::rename`] also renames a folder, and accepts the target `FOLDER/NAME`.
-#[doc(hidden)]
 pub trait Folders: Disk {
     /// Opens an existing folder.
     fn folder(&self, name: &str) -> io::Result<Self>;

@@ -6,7 +6,6 @@ use std::{fmt, io};
 use rustix::io::Errno;
 
 /// The kinds of operations whose failures have different consequences.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Opens a file, measures it, or lists a directory.
@@ -75,7 +74,6 @@ impl Operation {
 }
 
 /// The number of an error of the system, also if the error names its operation.
-#[doc(hidden)]
 #[must_use]
 pub fn errno_of(error: &io::Error) -> Option<Errno> {
     Errno::from_io_error(failed_of(error).map_or(error, |failed| &failed.error))

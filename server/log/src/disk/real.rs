@@ -121,15 +121,13 @@ impl RealDisk {
         let _ = self.directory.lock.set_len(0);
     }
 
-    /// The path of the directory. Unstable.
-    #[doc(hidden)]
+    /// The path of the directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.directory.anchor.path
     }
 
-    /// Checks that the path still leads to the locked directory. Unstable.
-    #[doc(hidden)]
+    /// Checks that the path still leads to the locked directory.
     pub fn check_place(&self) -> Result<(), DataDirectoryError> {
         self.directory
             .anchor
@@ -191,7 +189,6 @@ const PRIVATE_FILE: u32 = 0o600;
 const PRIVATE_DIRECTORY: u32 = 0o700;
 
 /// Creates a directory that other users cannot enter. That also protects the files which the LSM engine creates in it.
-#[doc(hidden)]
 pub fn create_private_directory(path: &Path) -> io::Result<()> {
     fs::DirBuilder::new().mode(PRIVATE_DIRECTORY).create(path)
 }

@@ -88,7 +88,6 @@ impl SmallFile {
     }
 
     /// Like [`SmallFile::read`], for a file that this process has read or written before. It makes no sync.
-    #[doc(hidden)]
     pub fn read_again<T: DeserializeOwned>(
         &self,
         disk: &impl Disk,

@@ -209,7 +209,6 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// When the disk fails; after that the log refuses all calls.
-    #[doc(hidden)]
     pub fn announce_snapshot(&mut self, last: EntryId) -> Result<(), LogError> {
         self.unless_stopped(|log| {
             // The snapshot can have raised the version of the directory, which allows the note.
@@ -220,7 +219,6 @@ impl<D: Disk> Log<D> {
 
     /// Replaces state and log by a snapshot. `switch` durably makes it the current state. That comes before the change of
     /// the log, because a start can complete a log that is behind its state, but not the reverse (R49).
-    #[doc(hidden)]
     pub fn install(
         &mut self,
         install: &Install,

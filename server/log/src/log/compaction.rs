@@ -13,8 +13,7 @@ use super::recovery::Recovered;
 use crate::disk::Disk;
 
 impl<D: Disk> Log<D> {
-    /// The disk space of all entries, in ascending parts. It tells how much a compaction would free. Unstable.
-    #[doc(hidden)]
+    /// The disk space of all entries, in ascending parts. It tells how much a compaction would free.
     #[must_use]
     pub fn extents(&self) -> Vec<Extent> {
         self.index.read(|index| index.extents(self.segments[0]))

@@ -32,7 +32,6 @@ pub struct LogDamage {
 #[cfg(feature = "simulation")]
 impl LogDamage {
     /// Lets the simulator report damage that it has made up.
-    #[doc(hidden)]
     #[must_use]
     pub fn new(cause: String, through: Index) -> LogDamage {
         LogDamage { cause, through }
@@ -73,7 +72,6 @@ impl<D: Disk> Log<D> {
     }
 
     /// Like [`Log::cut_damaged`], with another way to remove a file.
-    #[doc(hidden)]
     pub fn cut_damaged_by(
         disk: &D,
         node: NodeId,
@@ -97,7 +95,6 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// Those of [`Log::cut_damaged`], except for damage and missing files: no cut cures those of the newest segment.
-    #[doc(hidden)]
     pub fn can_cut_damaged(disk: &D, node: NodeId, flushed: Index) -> Result<bool, LogError> {
         match Log::find_cut(disk, node, flushed) {
             Err(LogError::Damaged { .. } | LogError::Lost { .. } | LogError::NewestLost { .. }) => Ok(false),

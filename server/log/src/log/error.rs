@@ -73,7 +73,6 @@ impl LogError {
     }
 
     /// Describes the failure alone, where the node does not have to stop after it.
-    #[doc(hidden)]
     pub fn reason(&self) -> String {
         match self {
             LogError::Damaged { file, offset, what } => {

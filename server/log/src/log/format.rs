@@ -102,7 +102,6 @@ use super::LogOwner;
 /// Alignment of batches in bytes, the smallest block size of any disk.
 pub(super) const SECTOR_BYTES: u64 = 512;
 /// Largest physical block of common disks in bytes, which a power failure can destroy as a whole.
-#[doc(hidden)]
 pub const BLOCK_BYTES: u64 = 4096;
 /// Format version that this program writes, and the newest one it reads.
 pub(super) const FORMAT_VERSION: u16 = 1;

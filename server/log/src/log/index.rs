@@ -24,8 +24,7 @@ pub(super) struct Stretch {
     pub(super) last: Index,
 }
 
-/// The disk space of some consecutive entries. The type is unstable.
-#[doc(hidden)]
+/// The disk space of some consecutive entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// The last of the entries.

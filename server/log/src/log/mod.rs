@@ -43,17 +43,12 @@ pub use config::{LogConfig, LogOwner};
 pub use damage::LogDamage;
 pub use discard::discard;
 pub use error::LogError;
-#[doc(hidden)]
 pub use format::BLOCK_BYTES;
-#[doc(hidden)]
 pub use index::Extent;
 pub use names::is_segment;
-#[doc(hidden)]
 pub use names::{is_unfinished, owns};
-#[doc(hidden)]
 pub use readable::ReadableLog;
 pub use reader::LogReader;
-#[doc(hidden)]
 pub use recovery::SurveyedLog;
 pub use recovery::{Recovered, TornTail};
 pub use spare::SparePool;

@@ -48,7 +48,6 @@ pub(super) fn kind(name: &str) -> Option<FileKind> {
 }
 
 /// Is this the name of an unfinished file of a node? A start removes those, so a similar name must not pass.
-#[doc(hidden)]
 pub fn is_unfinished(name: &str) -> bool {
     let number = || name.strip_suffix(UNFINISHED)?.split_once('-')?.1.parse().ok();
     let is_of_the_log = |number| name == unfinished_segment(number) || name == unfinished_spare(number);
@@ -62,7 +61,6 @@ pub fn is_segment(name: &str) -> bool {
 }
 
 /// Is this the name of a file of the log, finished or not? Other modules also have files that end in `.unfinished`.
-#[doc(hidden)]
 pub fn owns(name: &str) -> bool {
     match kind(name) {
         Some(FileKind::Segment(_) | FileKind::Spare(_)) => true,

@@ -22,7 +22,6 @@ const CHAIN_AT: usize = 40;
 
 /// An intact batch with entries.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Piece {
     segment: u64,
     offset: u64,
@@ -35,7 +34,6 @@ pub struct Piece {
 }
 
 /// The readable parts of a log.
-#[doc(hidden)]
 pub struct ReadableLog<D> {
     disk: D,
     pub owner: Option<LogOwner>,

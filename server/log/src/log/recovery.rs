@@ -93,7 +93,6 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// Those of [`Log::open`].
-    #[doc(hidden)]
     pub fn survey(disk: D, config: LogConfig, node: NodeId) -> Result<Option<SurveyedLog<D>>, LogError> {
         let (mut segments, void) = read_headers(&disk, node)?;
         made::check(&disk, segments.last().map(|newest| newest.header.number))?;
@@ -129,7 +128,6 @@ impl<D: Disk> Log<D> {
     ///
     /// # Errors
     /// When there is a log already (`AlreadyExists`), or the disk fails.
-    #[doc(hidden)]
     pub fn create_after(
         disk: D,
         config: LogConfig,
@@ -212,8 +210,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// A log that has passed all checks, and whose files are unchanged. The type is unstable.
-#[doc(hidden)]
+/// A log that has passed all checks, and whose files are unchanged.
 pub struct SurveyedLog<D: Disk> {
     disk: D,
     config: LogConfig,

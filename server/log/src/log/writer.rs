@@ -60,8 +60,7 @@ impl Patience {
 }
 
 impl<D: Disk> Log<D> {
-    /// Lets the log wait for disk space until the returned value is dropped. Unstable.
-    #[doc(hidden)]
+    /// Lets the log wait for disk space until the returned value is dropped.
     #[must_use]
     pub fn wait_for_space(&mut self) -> Arc<()> {
         let patience = Arc::new(());

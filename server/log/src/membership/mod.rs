@@ -24,7 +24,6 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use self::roster::Roster;
-#[doc(hidden)]
 pub use self::roster::{Initiator, Preference};
 
 /// History epoch of a cluster bootstrapped by commit 57e2480, and of a node without a cluster.
@@ -231,20 +230,17 @@ impl Membership {
     }
 
     /// Members with this name and address. There are two while a new node there replaces a member.
-    #[doc(hidden)]
     pub fn at_place<'a>(&'a self, name: &NodeName, address: &Address) -> impl Iterator<Item = &'a Member> {
         let is_there = move |member: &&Member| member.name == *name && member.address == *address;
         self.members.iter().filter(is_there)
     }
 
     /// Returns whether a learner is about to replace this member.
-    #[doc(hidden)]
     pub fn is_replaced(&self, identity: NodeId) -> bool {
         self.replacing.iter().any(|pair| pair.old == identity)
     }
 
     /// The command that admits a new node with this name.
-    #[doc(hidden)]
     pub fn command_to_admit(&self, name: &NodeName) -> String {
         let verb = self.named(name).map_or("add", |_| "replace");
         format!("kvctl member {verb} {}", shell_operand(&name.0))
@@ -300,7 +296,6 @@ impl Membership {
     }
 
     /// Next step to make exactly these members the voters. The others stay learners until an operator promotes them.
-    #[doc(hidden)]
     pub fn with_voters(&self, names: &[NodeName]) -> Membership {
         let placed = |member: &Member| Member {
             voter: names.contains(&member.name),
@@ -315,7 +310,6 @@ impl Membership {
 
     /// Next step to remove a member, with its successor or predecessor at the same address; `None`: no voter would
     /// remain.
-    #[doc(hidden)]
     pub fn without(&self, identity: NodeId) -> Option<Membership> {
         let subject = self.member(raft::NodeId(identity.0));
         let shares_place = |member: &Member| {

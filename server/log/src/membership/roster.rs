@@ -37,10 +37,8 @@ pub struct Roster {
     replacements: Vec<Replaced>,
     /// It is empty below cluster version 5.
     #[serde(skip)]
-    #[doc(hidden)]
     pub preference: Preference,
     #[serde(skip)]
-    #[doc(hidden)]
     pub decisions: Decisions,
     /// The addresses that no member has any more, each with the last one there, the latest first.
     #[serde(skip)]
@@ -49,7 +47,6 @@ pub struct Roster {
 
 /// The members that should lead. A name outlasts the identities of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Preference {
     pub names: Vec<NodeName>,
     /// The log time from which it applies, in microseconds.
@@ -72,7 +69,6 @@ impl Replaced {
 
 /// The one who has decided on a replacement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub enum Initiator {
     Leader,
     Operator,
@@ -119,7 +115,6 @@ impl Roster {
 
     /// Gives a new node the id and the URLs of a member, and records that. After the decision of an operator, earlier
     /// replacements of the member do not count.
-    #[doc(hidden)]
     pub fn note_replacement(&mut self, old: &Member, successor: NodeId, now_us: u64, by: Initiator) {
         let (id, urls) = (self.id_of(old.identity), self.urls_of(old.identity));
         planted!("rejoin_changes_the_member_id" => let (id, urls) = (self.id_of(successor), self.urls_of(successor)));
@@ -135,7 +130,6 @@ impl Roster {
     }
 
     /// Number of recent replacements of a member without an operator.
-    #[doc(hidden)]
     pub fn automatic_replacements(&self, name: &NodeName, now_us: u64) -> usize {
         let counts =
             |one: &&Replaced| one.name == *name && one.is_recent(now_us) && one.by == Initiator::Leader;
@@ -143,7 +137,6 @@ impl Roster {
     }
 
     /// The roster of a cluster that supersedes `former`, and all clusters that `former` has superseded.
-    #[doc(hidden)]
     pub fn for_successor(&self, former: ClusterId) -> Roster {
         let ancestors = [&former].into_iter().chain(&self.decisions.ancestors);
         Roster {
@@ -153,13 +146,11 @@ impl Roster {
     }
 
     /// The clusters that this one supersedes, the latest first.
-    #[doc(hidden)]
     pub fn superseded(&self) -> &[ClusterId] {
         &self.decisions.ancestors
     }
 
     /// Records the addresses that `after` leaves.
-    #[doc(hidden)]
     pub fn note_left_addresses(&mut self, before: &Membership, after: &Membership) {
         let known = before
             .members
@@ -172,7 +163,6 @@ impl Roster {
 
     /// The addresses at which the cluster has or had a member. Releases up to 0.5 store no former ones, but the `first` members
     /// show those of the founders. A restored cluster has never had that of its first entry, which is from the backup.
-    #[doc(hidden)]
     pub fn addresses(&self, first: Option<Membership>, current: &Membership) -> BTreeSet<Address> {
         let mut addresses = BTreeSet::from_iter(self.left.iter().map(|(_, address)| address.clone()));
         if let Some(first) = first {
@@ -187,7 +177,6 @@ impl Roster {
     }
 
     /// Returns whether a member that is elsewhere now is known to have been at this address.
-    #[doc(hidden)]
     pub fn has_been_at(&self, first: Option<Membership>, member: NodeId, address: &Address) -> bool {
         let founders = first.into_iter().flat_map(|first| first.members);
         let mut known = founders
@@ -197,7 +186,6 @@ impl Roster {
     }
 
     /// The last node that has recently taken the place of a member.
-    #[doc(hidden)]
     pub fn successor(&self, name: &NodeName, now_us: u64) -> Option<NodeId> {
         let last = self.replacements.iter().rfind(|one| one.name == *name)?;
         last.is_recent(now_us).then_some(last.successor)
@@ -262,7 +250,6 @@ impl Roster {
     /// The roster after a change of the members. A new member uses up the reservation for its address. A member
     /// that has moved loses its peer URLs, unless they contain the new address.
     #[must_use]
-    #[doc(hidden)]
     pub fn following(&self, before: &Membership, after: &Membership) -> Roster {
         let mut next = Roster {
             reservations: self.reservations.clone(),

@@ -59,7 +59,6 @@ mod types;
 mod writing;
 
 /// The items of [`crate::internal`].
-#[doc(hidden)]
 pub mod unstable {
     pub use crate::replica::formed::alarms::Alarms;
     pub use crate::replica::formed::pause_detector::PauseDetector;

@@ -22,7 +22,7 @@ fn backup(elsewhere: &Path) -> PathBuf {
         bytes.extend_from_slice(&(piece.len() as u32).to_le_bytes());
         bytes.extend_from_slice(piece);
     };
-    push(&backup_title(source.last()));
+    push(&backup_title(source.last(), raftkv_protocol::ClusterVersion::V1));
     let mut position = Position::START;
     while position != Position::End {
         let part = source.part(&position).expect("readable").expect("a part");

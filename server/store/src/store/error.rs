@@ -79,14 +79,12 @@ pub(super) fn is_corrupt(error: &io::Error) -> bool {
 
 /// Returns whether the disk or the file system itself has failed, not a limit or a permission.
 #[must_use]
-#[doc(hidden)]
 pub fn is_disk_fault(error: &io::Error) -> bool {
     errno_of(error) == Some(Errno::IO) || is_corrupt(error)
 }
 
 /// Returns whether the disk has failed to read the content of a file.
 #[must_use]
-#[doc(hidden)]
 pub fn is_failed_read(error: &io::Error) -> bool {
     Operation::of(error) == Some(Operation::Read) && is_disk_fault(error)
 }
@@ -119,7 +117,6 @@ impl StoreError {
     }
 
     /// Returns whether a write has failed because the disk is full or the quota is used up.
-    #[doc(hidden)]
     pub fn is_full(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
@@ -131,7 +128,6 @@ impl StoreError {
     /// Returns whether the failed operation can be repeated when the disk has space. A failed sync may have dropped
     /// earlier writes, so it counts only if their file is discarded, as those of the LSM store are (R37). An unknown
     /// operation may have been a sync.
-    #[doc(hidden)]
     pub fn only_lacks_space(&self) -> bool {
         match self {
             StoreError::BaseFull { .. } => true,
@@ -186,13 +182,11 @@ impl StoreError {
     }
 
     /// Returns whether the engine has found damage, in a file that it does not name.
-    #[doc(hidden)]
     pub fn is_damage_in_engine(&self) -> bool {
         matches!(self, StoreError::Io { source, .. } if unreadable_in(source).is_some())
     }
 
     /// Returns whether the damage is `EIO`. An outage of network storage gives that too, so it can pass.
-    #[doc(hidden)]
     pub fn is_read_error(&self) -> bool {
         let StoreError::Io { source, .. } = self else {
             return false;

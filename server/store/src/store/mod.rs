@@ -78,7 +78,6 @@ pub mod base;
 mod compression;
 mod config;
 mod effects;
-#[doc(hidden)]
 pub mod error;
 mod flush;
 pub mod history;
@@ -86,33 +85,25 @@ mod memory;
 mod reads;
 mod records;
 mod rules;
-#[doc(hidden)]
 pub mod salvage;
 pub mod snapshot;
-#[doc(hidden)]
 pub mod survey;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod values;
 
-#[doc(hidden)]
 pub use apply::expiry::{DeadlinesFound, DeadlinesWanted};
-#[doc(hidden)]
 pub use apply::lookup::LOOKUP_BYTES;
 pub use apply::lookup::{BaseRecords, Looked, Missing, ReceiptsFound, ScanFound, ScanWanted};
 pub use apply::machine::{Applied, Store};
-#[doc(hidden)]
 pub use apply::once::IdempotencyKeys;
-#[doc(hidden)]
 pub use apply::ranges::Rewritten;
 pub use apply::ranges::{RangesFound, RangesWanted, ranges_of};
 pub use apply::sweep::{Portion, PortionWanted};
 pub use config::StoreConfig;
 pub use error::StoreError;
-#[doc(hidden)]
 pub use error::{is_disk_fault, is_failed_read};
-#[doc(hidden)]
 pub use flush::continue_flush;
 pub use flush::pressure::Pressure;
 pub use flush::{FlushReport, flush_memtable, rewrite_flush_metadata};
@@ -138,18 +129,13 @@ pub use records::record::{
 };
 pub use records::wall_clock::{BeforeFirstRecord, WallClock, WallTime};
 pub use rules::EXPIRIES_PER_ENTRY;
-#[doc(hidden)]
 pub use snapshot::pointer::current_store_again;
 pub use snapshot::pointer::{current_store, make_current};
 pub use tables::auth::{AuthState, StoredLimit, User};
-#[doc(hidden)]
 pub use tables::holdings::LeaseCallers;
-#[doc(hidden)]
 pub use tables::leases::LeaseTimes;
-#[doc(hidden)]
 pub use tables::once::LOCK_KEY_OWNER;
 #[cfg(any(test, feature = "simulation"))]
-#[doc(hidden)]
 pub use tables::once::receipts::remembered_in;
 pub use tables::outcome::Outcome;
 pub use tables::{Tables, tables_in};

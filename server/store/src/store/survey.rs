@@ -64,21 +64,18 @@ pub fn verify_state(view: &impl BaseView) -> Result<(), StoreError> {
 }
 
 impl LsmBase {
-    /// Runs [`verify_state`] on the store in `directory`, if [`LsmBase::survey`] finds one. Unstable.
+    /// Runs [`verify_state`] on the store in `directory`, if [`LsmBase::survey`] finds one.
     ///
     /// # Errors
     /// Those of both functions.
-    #[doc(hidden)]
     pub fn verify(directory: &Path) -> Result<(), StoreError> {
         LsmBase::read_unopened(directory, verify_state).map(drop)
     }
 
     /// Reads the state in `directory`, and changes no file. It can fail while a process changes the store.
-    /// Unstable.
     ///
     /// # Errors
     /// Whatever would make [`LsmBase::open`], [`flush_metadata_in`] or [`tables_in`] fail in a read.
-    #[doc(hidden)]
     pub fn survey(directory: &Path) -> Result<Surveyed, StoreError> {
         Ok(match LsmBase::read_unopened(directory, Surveyed::of)? {
             Found::Nothing => Surveyed::NoStore,

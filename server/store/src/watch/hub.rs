@@ -297,9 +297,7 @@ impl Hub {
         }
     }
 
-    /// Ends the watches that read a snapshot from before `revision`, whose files take disk space (R130). Unstable: only for
-    /// the crates of raftkv.
-    #[doc(hidden)]
+    /// Ends the watches that read a snapshot from before `revision`, whose files take disk space (R130).
     pub fn end_snapshots_before(&mut self, revision: Revision, out: &mut Output) {
         let is_old = |id: &u64| {
             let phase = self.watches.get(*id).map(|watch| &watch.phase);

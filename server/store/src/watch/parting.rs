@@ -8,8 +8,7 @@ use super::hub::{Effect, Hub, Output, empty_part};
 use super::phases::{Phase, Watch};
 
 impl Hub {
-    /// Lets a watch stay while its node merely lacks a leader (R160). Unstable: only for the crates of raftkv.
-    #[doc(hidden)]
+    /// Lets a watch stay while its node merely lacks a leader (R160).
     pub fn make_patient(&mut self, id: WatchId) {
         planted!("patient_watch_ends_without_a_leader" => return);
         if let Some(watch) = self.watches.get_mut(id.0) {
@@ -17,9 +16,7 @@ impl Hub {
         }
     }
 
-    /// Ends the watches after their last progress. If the failure is `NoLeader`, the patient ones stay. Unstable: only for the
-    /// crates of raftkv.
-    #[doc(hidden)]
+    /// Ends the watches after their last progress. If the failure is `NoLeader`, the patient ones stay.
     pub fn send_away(&mut self, failure: &Failure, out: &mut Output) {
         let ends = |watch: &Watch| !(watch.is_patient && failure.code == ErrorCode::NoLeader);
         self.report_progress_of(ends, out);
@@ -28,8 +25,7 @@ impl Hub {
         }
     }
 
-    /// Sends their last progress to watches that their connections are about to end. Unstable: only for the crates of raftkv.
-    #[doc(hidden)]
+    /// Sends their last progress to watches that their connections are about to end.
     pub fn report_progress(&self, out: &mut Output) {
         self.report_progress_of(|_| true, out);
     }

@@ -97,8 +97,7 @@ impl<D: Disk, B: Base> Reader<D, B> {
         *self.recent() = Recent::default();
     }
 
-    /// Frees those from before this revision, up to which history is trimmed. Unstable.
-    #[doc(hidden)]
+    /// Frees those from before this revision, up to which history is trimmed.
     pub fn forget_before(&self, oldest_kept: Revision) {
         self.recent().forget_before(oldest_kept);
     }

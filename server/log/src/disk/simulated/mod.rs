@@ -48,7 +48,6 @@ use thiserror::Error;
 use self::directory::InodeId;
 use self::state::{Countdown, Faults, State};
 use self::steps::{Step, pause};
-#[doc(hidden)]
 pub use self::volume::Tables;
 use super::{Disk, DiskFile, Folders, Operation};
 
@@ -192,8 +191,7 @@ impl SimulatedDisk {
         self.state().operations
     }
 
-    /// Number of bytes read so far, over all simulated processes. Unstable.
-    #[doc(hidden)]
+    /// Number of bytes read so far, over all simulated processes.
     #[must_use]
     pub fn read_bytes(&self) -> u64 {
         self.state().read_bytes
@@ -238,36 +236,31 @@ impl SimulatedDisk {
         self.state().faults.free_bytes = free_bytes;
     }
 
-    /// Gives the disk a size, of which another program has taken a part. Unstable.
-    #[doc(hidden)]
+    /// Gives the disk a size, of which another program has taken a part.
     pub fn set_volume(&self, size_bytes: u64, taken_bytes: u64) {
         let volume = &mut self.state().volume;
         (volume.size_bytes, volume.taken_bytes) = (Some(size_bytes), taken_bytes);
     }
 
-    /// The free space. Unlike [`Disk::free_bytes`], this is no operation of the simulated process. Unstable.
-    #[doc(hidden)]
+    /// The free space. Unlike [`Disk::free_bytes`], this is no operation of the simulated process.
     #[must_use]
     pub fn room_bytes(&self) -> u64 {
         self.state().free_bytes().unwrap_or(1 << 40)
     }
 
-    /// Counts the tables of an LSM store towards the used space. A fork names its `origin`. Unstable.
-    #[doc(hidden)]
+    /// Counts the tables of an LSM store towards the used space. A fork names its `origin`.
     #[must_use]
     pub fn add_tables(&self, origin: Option<&Arc<Tables>>) -> Arc<Tables> {
         self.state().volume.add_tables(origin)
     }
 
-    /// The operations that injected faults have failed in the present process, oldest first. Unstable.
-    #[doc(hidden)]
+    /// The operations that injected faults have failed in the present process, oldest first.
     #[must_use]
     pub fn failures(&self) -> Vec<Operation> {
         self.state().failures.clone()
     }
 
-    /// The first selected file whose name or content a power loss could change. Unstable.
-    #[doc(hidden)]
+    /// The first selected file whose name or content a power loss could change.
     pub fn first_unsynced(&self, is_selected: impl Fn(&str) -> bool) -> Option<String> {
         self.state().first_unsynced(is_selected)
     }

@@ -25,8 +25,7 @@ pub enum Step {
     Committed,
     /// At a lock that another worker holds.
     Blocked,
-    /// In a pause before another attempt on a full disk. Unstable.
-    #[doc(hidden)]
+    /// In a pause before another attempt on a full disk.
     Sleep,
 }
 
@@ -40,7 +39,6 @@ pub fn suspend_with(suspend: Option<fn(Step)>) {
 }
 
 /// Lets others run. The caller must hold no lock that they take, unless they call [`wait_for`] first.
-#[doc(hidden)]
 pub fn pause(step: Step) {
     if let Some(suspend) = SUSPEND.get() {
         suspend(step);
@@ -75,7 +73,6 @@ fn is_held_by_a_worker(mutex: &Mutex<()>) -> bool {
 }
 
 /// Lets others run while a suspended worker of this thread holds the lock.
-#[doc(hidden)]
 pub fn wait_for(mutex: &Mutex<()>) {
     while is_held_by_a_worker(mutex) {
         pause(Step::Blocked);
@@ -83,7 +80,6 @@ pub fn wait_for(mutex: &Mutex<()>) {
 }
 
 /// Takes a lock of the LSM store that a suspended worker of this thread may hold for its ingest.
-#[doc(hidden)]
 pub fn lock(mutex: &Mutex<()>) -> MutexGuard<'_, ()> {
     if is_held_by_a_worker(mutex) {
         mark("workers: one waited for the ingest of another");

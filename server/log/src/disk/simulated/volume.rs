@@ -5,7 +5,6 @@ use std::sync::{Arc, Weak};
 
 /// Space that the tables of one LSM store take. The simulator keeps them in memory, and not in files of the disk.
 /// The space returns when this value is dropped.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Tables {
     bytes: AtomicU64,

@@ -243,7 +243,6 @@ impl Replica {
     }
 
     /// Returns whether the node has caught up with a leader since its start and its last snapshot.
-    #[doc(hidden)]
     pub fn has_caught_up(&self) -> bool {
         self.formed()
             .is_some_and(|formed| formed.starting.has_caught_up())

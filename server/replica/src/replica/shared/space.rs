@@ -65,8 +65,6 @@ impl Measurement {
     }
 
     /// Time until the next measurement: as long as a very fast writer needs to reach the reserve, from 100 ms to 1 s.
-    /// Unstable.
-    #[doc(hidden)]
     #[must_use]
     pub fn lasts(&self, reserve_bytes: u64) -> Duration {
         let spare_bytes = self

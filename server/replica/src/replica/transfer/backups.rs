@@ -19,7 +19,7 @@ use crate::replica::reading::reads::{PendingRead, Wanted};
 use crate::replica::shared::core::Core;
 use crate::replica::shared::outbox::{Outbox, Ticket};
 use crate::replica::{Hop, LogEvent, Output, SnapshotNumber};
-use crate::store::snapshot::{Position, backup_title_at, part_for_client, positions_of};
+use crate::store::snapshot::{Position, backup_title, part_for_client, positions_of};
 
 /// Maximum number of backups at the same time.
 const MOST_BACKUPS: usize = 2;
@@ -265,7 +265,7 @@ impl Backups {
         };
         backup.stage = Stage::Held;
         let piece = last.map(|last| BackupPiece {
-            bytes: backup_title_at(last, core.members.version_as_of(last.index)),
+            bytes: backup_title(last, core.members.version_as_of(last.index)),
             next: Some(encode_place(snapshot, &Position::START)),
         });
         self.answer_backup(core, snapshot, piece, out);

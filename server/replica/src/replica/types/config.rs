@@ -169,9 +169,7 @@ pub struct HistoryDefaults {
     pub bytes: bool,
     /// Number of open files from which the defaults apply in any case; `None`: there is no such limit.
     pub max_files: Option<u64>,
-    /// Number of revisions to which history is trimmed every five minutes; `None`: there is no such limit. The field
-    /// is unstable.
-    #[doc(hidden)]
+    /// Number of revisions to which history is trimmed every five minutes; `None`: there is no such limit.
     pub revisions: Option<u64>,
 }
 
@@ -225,8 +223,7 @@ pub struct RestoredLog {
 }
 
 impl Restored {
-    /// The latest known membership, from the log or the state. Unstable.
-    #[doc(hidden)]
+    /// The latest known membership, from the log or the state.
     pub fn membership(&self) -> Result<Option<Membership>, UnreadableMembership> {
         let in_log = self.log.configurations.last().map(|entry| &entry.payload);
         let in_state = self
@@ -252,7 +249,6 @@ impl Restored {
 
 impl RestoredLog {
     /// The metadata of a log that is not open yet, without its times.
-    #[doc(hidden)]
     pub fn of_surveyed<D: Disk>(log: &SurveyedLog<D>) -> RestoredLog {
         RestoredLog {
             hard_state: log.hard_state(),

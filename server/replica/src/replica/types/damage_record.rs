@@ -17,8 +17,7 @@ pub struct DamageRecord {
     pub began_us: [u64; MOST_REPAIRS],
     /// The latest damage.
     pub cause: String,
-    /// Whether that was `EIO`. An outage of network storage gives that too, so it says nothing about the disk. Unstable.
-    #[doc(hidden)]
+    /// Whether that was `EIO`. An outage of network storage gives that too, so it says nothing about the disk.
     pub is_read_error: bool,
 }
 

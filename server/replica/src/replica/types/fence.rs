@@ -63,7 +63,6 @@ impl Fence {
     }
 
     /// A fence from a file. The advice that release 0.6 has stored no longer holds, so it is replaced.
-    #[doc(hidden)]
     pub fn stored(cluster: ClusterId, cause: FenceCause, explanation: String) -> Fence {
         let (evidence, advice) = match cause {
             _ if Reason::Fenced.is_stated_by(&explanation) => {

@@ -16,7 +16,6 @@ pub struct Origin {
 }
 
 impl Origin {
-    #[doc(hidden)]
     #[must_use]
     pub fn new(cluster: ClusterId, last: Index, backup: Option<u64>) -> Origin {
         Origin {

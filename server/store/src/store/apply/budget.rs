@@ -17,13 +17,11 @@ const KEPT_WHILE_IDLE: u64 = 48;
 
 impl Store {
     /// Sets whether large values lower the budget of the memtables.
-    #[doc(hidden)]
     pub fn set_flexible_budget(&mut self, is_flexible: bool) {
         self.has_flexible_budget = is_flexible;
     }
 
     /// Limits the memtables that are not flushed yet, because their rows will need disk space.
-    #[doc(hidden)]
     pub fn set_disk_budget(&mut self, bytes: u64) {
         self.disk_budget_bytes = bytes;
     }
@@ -55,7 +53,6 @@ impl Store {
     }
 
     /// Like [`Store::release`], with the budget of an idle store.
-    #[doc(hidden)]
     pub fn release_while_idle(&mut self) -> Vec<Arc<ImmutableMemtable>> {
         self.release_above(self.config.memtables_bytes / KEPT_WHILE_IDLE)
     }
@@ -73,13 +70,11 @@ impl Store {
     }
 
     /// Returns whether the active memtable is larger than an idle store keeps it.
-    #[doc(hidden)]
     pub fn is_worth_an_idle_flush(&self) -> bool {
         self.memtables_bytes().1 > self.config.memtables_bytes / KEPT_WHILE_IDLE
     }
 
     /// Empties the cache if it is larger than an idle store keeps it.
-    #[doc(hidden)]
     pub fn shrink_cache(&mut self) {
         if self.cache.size_bytes() > self.config.cache_bytes / KEPT_WHILE_IDLE {
             self.cache = Cache::with_capacity(self.config.cache_bytes);

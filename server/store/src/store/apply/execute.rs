@@ -146,7 +146,6 @@ impl Store {
     }
 
     /// Sets the remaining time of a lease. Only for a state that no log has yet.
-    #[doc(hidden)]
     pub fn shorten_lease(&mut self, id: LeaseId, remaining_ms: u64) {
         let (tables, context) = self.tables_in_context();
         tables.leases.shorten_lease(id, remaining_ms, &context);

@@ -18,8 +18,7 @@ use crate::store::records::key::Key;
 
 use crate::store::tables::deadlines::Deadlines;
 
-/// Request for the deadlines from the horizon of memory on. The type is unstable.
-#[doc(hidden)]
+/// Request for the deadlines from the horizon of memory on.
 #[derive(Clone, Debug)]
 pub struct DeadlinesWanted {
     entry: Index,
@@ -27,8 +26,7 @@ pub struct DeadlinesWanted {
     memory: MemoryView,
 }
 
-/// Result of a [`DeadlinesWanted`]. The type is unstable.
-#[doc(hidden)]
+/// Result of a [`DeadlinesWanted`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadlinesFound {
     entry: Index,

@@ -30,8 +30,7 @@ pub(super) const KEYS_PER_LOOKUP: usize = 4096;
 /// Maximum number of records that are preloaded for one transaction, each with its value.
 const MOST_PRELOADED: usize = 32;
 
-/// Size of the large values after which a lookup leaves out the keys of further ones, in bytes. The constant is unstable.
-#[doc(hidden)]
+/// Size of the large values after which a lookup leaves out the keys of further ones, in bytes.
 pub const LOOKUP_BYTES: usize = 8 << 20;
 
 /// A record with the length of its value; `None`: the key does not exist.
@@ -81,11 +80,9 @@ pub enum ScanWanted {
     Pause,
     /// The receipts of these idempotency keys, in addition to another part.
     Receipts(BTreeSet<Bytes>, Option<Box<ScanWanted>>),
-    /// The next deadlines that memory does not hold. The variant is unstable.
-    #[doc(hidden)]
+    /// The next deadlines that memory does not hold.
     Deadlines(DeadlinesWanted),
-    /// The records of these keys without their values, in addition to another part. The variant is unstable.
-    #[doc(hidden)]
+    /// The records of these keys without their values, in addition to another part.
     Outlines(BTreeSet<Bytes>, Option<Box<ScanWanted>>),
 }
 
@@ -101,11 +98,9 @@ pub enum ScanFound {
     Pause,
     /// The receipts, and the result of the other part.
     Receipts(ReceiptsFound),
-    /// The next deadlines. The variant is unstable.
-    #[doc(hidden)]
+    /// The next deadlines.
     Deadlines(DeadlinesFound),
-    /// The records without their values, and the result of the other part. The variant is unstable.
-    #[doc(hidden)]
+    /// The records without their values, and the result of the other part.
     Outlines(Vec<(Bytes, Outline)>, Option<Box<ScanFound>>),
 }
 
@@ -158,8 +153,7 @@ impl BaseRecords {
     }
 
     /// Like [`BaseRecords::read`], but once large values have filled `room_bytes`, the keys of further ones are left
-    /// out. A replica asks for those again, a few at a time. The method is unstable.
-    #[doc(hidden)]
+    /// out. A replica asks for those again, a few at a time.
     pub fn read_within(
         view: &impl BaseView,
         keys: &[Bytes],

@@ -316,7 +316,6 @@ impl Store {
     }
 
     /// Name of the client that has sent the next entry, if the log has it.
-    #[doc(hidden)]
     pub fn author_of(&self, entry: &Entry) -> Option<&str> {
         self.authors.as_ref()?.of(entry.id)
     }
@@ -421,7 +420,6 @@ impl Store {
     }
 
     /// A counter of the bytes of large events, which wraps.
-    #[doc(hidden)]
     pub fn event_bytes(&self) -> usize {
         self.events.large_bytes()
     }

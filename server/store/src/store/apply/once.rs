@@ -100,7 +100,6 @@ impl Store {
     }
 
     /// Approximate disk space of the receipts, and of the results of sessions, in bytes.
-    #[doc(hidden)]
     pub fn answer_bytes(&self) -> [u64; 2] {
         [
             self.tables.batches.disk_bytes(),
@@ -147,7 +146,6 @@ impl Store {
     }
 
     /// The stored idempotency keys at this log time.
-    #[doc(hidden)]
     pub fn idempotency_keys(&self, log_time_us: u64) -> IdempotencyKeys {
         let (once, batches) = (&self.tables.once, &self.tables.batches);
         let displaced_until_us = once.displaced_until_us().max(batches.displaced_until_us());
@@ -162,8 +160,7 @@ impl Store {
     }
 }
 
-/// Statistics of the stored idempotency keys. The type is unstable.
-#[doc(hidden)]
+/// Statistics of the stored idempotency keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IdempotencyKeys {
     /// Their number.

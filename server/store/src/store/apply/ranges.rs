@@ -257,7 +257,6 @@ pub fn ranges_of(command: &[u8]) -> Vec<KeyRange> {
 
 /// The stored data that a command can write again, in any branch.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Rewritten {
     /// The ranges that it deletes, ascending and disjoint.
     pub deleted: Vec<KeyRange>,

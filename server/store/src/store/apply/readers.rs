@@ -67,7 +67,6 @@ impl Store {
     }
 
     /// Prepares the page from `after` up to the present.
-    #[doc(hidden)]
     pub fn archive_wanted(
         &self,
         (source, after): (Source, ChangeCursor),
@@ -88,7 +87,6 @@ impl Store {
     }
 
     /// The next leases of an archive.
-    #[doc(hidden)]
     pub fn archived_leases(&self, after: LeaseId) -> LeasePage {
         page_of(&self.tables.leases.copy(), std::ops::Bound::Excluded(after))
     }
@@ -138,7 +136,6 @@ impl Store {
 
     /// The leases that a renewal names; `None` for one that does not exist. Returns `None` if the command is no plain
     /// renewal, or would be refused.
-    #[doc(hidden)]
     pub fn renewed_by(&self, payload: &[u8]) -> Option<Vec<(LeaseId, Option<LeaseTimes>)>> {
         let (command, leases) = (decode_command(payload).ok()?, &self.tables.leases);
         let Command::RenewLeases { ids } = &command else {
@@ -153,13 +150,11 @@ impl Store {
     }
 
     /// Number and total length of the keys of a lease; `None`: of all leases.
-    #[doc(hidden)]
     pub fn leased_keys(&self, id: Option<LeaseId>) -> (u64, u64) {
         self.tables.leases.size_of(id)
     }
 
     /// All leases that can have a promise.
-    #[doc(hidden)]
     pub fn lease_times(&self) -> impl Iterator<Item = (LeaseId, LeaseTimes)> {
         let all = self
             .tables
@@ -180,20 +175,17 @@ impl Store {
         self.tables.auth()
     }
 
-    /// The clients that have granted the leases. The method is unstable.
-    #[doc(hidden)]
+    /// The clients that have granted the leases.
     #[must_use]
     pub fn lease_callers(&self) -> LeaseCallers {
         self.tables.lease_callers()
     }
 
     /// Returns whether a new lease is charged to the client that grants it, whatever its id is.
-    #[doc(hidden)]
     pub fn charges_callers(&self) -> bool {
         self.rules.charges_callers
     }
 
-    #[doc(hidden)]
     pub fn holdings(&self, question: &HoldingsQuestion) -> Holdings {
         self.tables.holdings(question)
     }
@@ -227,7 +219,6 @@ impl Store {
     }
 
     /// Explains why clients cannot write; `None` if they can.
-    #[doc(hidden)]
     pub fn hold_explanation(&self) -> Option<&'static str> {
         self.tables.hold.hold_explanation()
     }

@@ -49,7 +49,6 @@ use std::sync::MutexGuard;
 
 use bytes::Bytes;
 
-#[doc(hidden)]
 pub use lsm::ReadableBase;
 pub use lsm::{
     BaseConfig, Collection, CompactionStep, LsmBase, LsmView, Pace, TombstoneCompaction, damaged_table,
@@ -167,25 +166,22 @@ pub trait BaseView: Clone + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Makes [`BaseView::verify_tables`] read each table of this view again. Unstable.
-    #[doc(hidden)]
+    /// Makes [`BaseView::verify_tables`] read each table of this view again.
     fn doubt_tables(&self) {}
 
     /// Proves that the rows from `first` through `last` (`None`: no upper bound) are in their own places, which the
-    /// checksum of a block does not (R101). It reads each table only once, also over several views. Unstable.
+    /// checksum of a block does not (R101). It reads each table only once, also over several views.
     ///
     /// # Errors
     /// Damage, or an error of the file system.
-    #[doc(hidden)]
     fn verify_tables(&self, _first: &[u8], _last: Option<&[u8]>) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// The keys of the damaged large values in the file that `cause` names, or without one in all files. Unstable.
+    /// The keys of the damaged large values in the file that `cause` names, or without one in all files.
     ///
     /// # Errors
     /// Damage that is not confined to a limited number of values.
-    #[doc(hidden)]
     fn damaged_values(&self, _cause: Option<&str>) -> Result<BTreeSet<Bytes>, StoreError> {
         Ok(BTreeSet::new())
     }

@@ -155,8 +155,7 @@ impl TwinBase {
         TwinBase::default()
     }
 
-    /// The same store, as a reader sees it for which some values are damaged. Unstable.
-    #[doc(hidden)]
+    /// The same store, as a reader sees it for which some values are damaged.
     #[must_use]
     pub fn with_unreadable(&self, values: &Unreadable) -> TwinBase {
         TwinBase {
@@ -166,8 +165,7 @@ impl TwinBase {
     }
 
     /// Lets the store take space of this disk, so that an ingest can find it full. A fork shares the files of its
-    /// `origin`. Unstable.
-    #[doc(hidden)]
+    /// `origin`.
     pub fn place_on(&self, disk: &SimulatedDisk, origin: Option<&TwinBase>) {
         let shared = origin.and_then(|origin| origin.state().volume.clone());
         let tables = disk.add_tables(shared.as_ref().map(|(_, tables)| tables));
@@ -175,8 +173,7 @@ impl TwinBase {
         self.state().volume = Some((disk.clone(), tables));
     }
 
-    /// A value file that the store refers to, although a power loss could change it. Unstable.
-    #[doc(hidden)]
+    /// A value file that the store refers to, although a power loss could change it.
     #[must_use]
     pub fn unsynced_value_file(&self) -> Option<String> {
         let state = self.state();
@@ -193,7 +190,6 @@ impl TwinBase {
     }
 
     /// Makes each ingest find the disk full before its commit, or ends that.
-    #[doc(hidden)]
     pub fn set_full(&self, is_full: bool) {
         self.state().is_full = is_full;
     }

@@ -80,7 +80,6 @@ pub fn flush_memtable<B: Base, D: Disk>(
 }
 
 /// Like [`flush_memtable`], but leaves out the steps that an attempt on a full disk has completed.
-#[doc(hidden)]
 pub fn continue_flush<B: Base, D: Disk>(
     immutable: &ImmutableMemtable,
     (base, history): (&B, &History<D>),

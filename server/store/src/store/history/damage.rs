@@ -46,22 +46,6 @@ pub struct HistoryRepair {
     pub has_value: bool,
 }
 
-#[cfg(feature = "simulation")]
-impl HistoryRepair {
-    /// Lets the simulator report a repair that it has made up.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn without_flush(cause: String, oldest_kept: Revision, is_done: bool) -> HistoryRepair {
-        HistoryRepair {
-            cause,
-            oldest_kept,
-            is_done,
-            needs_flush: false,
-            has_value: false,
-        }
-    }
-}
-
 /// The damage that waits for [`History::finish_repair`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store) struct Pending {

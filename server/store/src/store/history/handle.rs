@@ -175,7 +175,6 @@ impl<D: Disk> History<D> {
     }
 
     /// The result of [`ImageWriter::finish`] for memtable `number`; `None`: its before-images are not finished.
-    #[doc(hidden)]
     pub fn finished_images(&self, number: MemtableNumber) -> Option<Option<Revision>> {
         let kept = self.shared.read(|kept| kept.memtables.clone());
         let memtable = kept.iter().find(|memtable| memtable.number == number)?;
@@ -206,7 +205,6 @@ impl<D: Disk> History<D> {
     ///
     /// # Errors
     /// If the disk fails. The store then accepts no more writes.
-    #[doc(hidden)]
     pub fn drop_empty(&self, flushed: &FlushMetadata) -> Result<(), StoreError> {
         planted!("empty_history_files_stay" => return Ok(()));
         match flushed.rules().drops_empty_history {
@@ -241,7 +239,6 @@ impl<D: Disk> History<D> {
     }
 
     /// The trim that drops all flushed memtables except the last; `None`: there is no such history.
-    #[doc(hidden)]
     pub fn widest_trim(&self) -> Option<Revision> {
         self.shared.read(|kept| {
             let mut later = kept.memtables.iter().skip(1);

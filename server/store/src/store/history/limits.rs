@@ -85,8 +85,7 @@ impl<D: Disk> History<D> {
         }
     }
 
-    /// Number of the events whose files were trimmed since this history was opened. The method is unstable.
-    #[doc(hidden)]
+    /// Number of the events whose files were trimmed since this history was opened.
     #[must_use]
     pub fn trimmed_events(&self) -> u64 {
         self.shared.trimmed_events.load(Ordering::Relaxed)

@@ -45,7 +45,6 @@ impl<D: Disk> History<D> {
     }
 
     /// The history of a store that is not open. It changes no file.
-    #[doc(hidden)]
     pub fn view_unopened(
         disk: &D,
         store: StoreNumber,

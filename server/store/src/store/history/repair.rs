@@ -51,11 +51,10 @@ impl<D: Disk> History<D> {
         Ok((history, is_missing.then_some(flushed.revision)))
     }
 
-    /// Checks the files like [`History::open_or_repair`], but changes nothing. Unstable.
+    /// Checks the files like [`History::open_or_repair`], but changes nothing.
     ///
     /// # Errors
     /// Same as [`History::open_or_repair`].
-    #[doc(hidden)]
     pub fn survey(disk: &D, store: StoreNumber, flushed: Option<&FlushMetadata>) -> Result<(), StoreError> {
         match flushed.map(|flushed| flushed.memtable) {
             Some(through) if is_missing(disk, store, through)? => Ok(()),

@@ -106,7 +106,6 @@ impl WallClock {
     }
 
     /// Returns whether there is a record with exactly this log time.
-    #[doc(hidden)]
     pub fn has_record_at(&self, log_time_us: u64) -> bool {
         let found = self
             .0
@@ -116,7 +115,6 @@ impl WallClock {
 
     /// Returns whether a later state comes from another log (R109): its last record before `log_time_us`, the log time
     /// of this state, is another one. Either state may have dropped its older records.
-    #[doc(hidden)]
     pub fn contradicts(&self, later: &[WallTime], log_time_us: u64) -> bool {
         let is_passed = |record: &&WallTime| record.log_time_us < log_time_us;
         let both = self.0.iter().rfind(is_passed).zip(later.iter().rfind(is_passed));

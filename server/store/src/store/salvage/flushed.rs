@@ -28,7 +28,6 @@ const ANSWER_BYTES: usize = if cfg!(test) { 200 } else { 1 << 20 };
 type Rows<'r> = Box<dyn Iterator<Item = Result<ReadableRow, StoreError>> + 'r>;
 
 /// An LSM store whose rows can be unknown in places.
-#[doc(hidden)]
 pub enum Readable<'b, V> {
     /// It fails where a table is damaged.
     Open(&'b V),
@@ -78,7 +77,6 @@ impl<V: BaseView> Readable<'_, V> {
 }
 
 /// A flushed state.
-#[doc(hidden)]
 pub struct Flushed<'b, V, F> {
     pub base: Readable<'b, V>,
     /// `None`: it cannot be read.

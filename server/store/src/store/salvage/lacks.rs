@@ -31,7 +31,6 @@ const NAMED: usize = 10;
 
 /// The unknown parts of a flushed state, and the rows that were found for them.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct Lacks {
     /// The ranges in which replicated rows can be unknown.
     holes: Vec<KeySpan>,
@@ -309,7 +308,6 @@ fn lost_value() -> StoreError {
 }
 
 /// Fills an empty store with the exact state of one that lacks nothing any more. It has no history.
-#[doc(hidden)]
 pub fn rebuild(
     old: &ReadableBase,
     metadata: &FlushMetadata,

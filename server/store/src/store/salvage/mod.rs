@@ -39,9 +39,7 @@ use super::values::loaded;
 use crate::disk::Disk;
 use copy::value_of;
 use doubts::{Doubts, Known, Users, inner};
-#[doc(hidden)]
 pub use flushed::{Flushed, Readable};
-#[doc(hidden)]
 pub use lacks::{Lacks, rebuild};
 
 /// Something that a salvage could not save.
@@ -77,11 +75,9 @@ pub enum Loss {
 }
 
 /// Receives the losses.
-#[doc(hidden)]
 pub type Report<'a> = &'a mut dyn FnMut(Loss) -> Result<(), StoreError>;
 
 /// The flush metadata of a damaged store: `None` if it is unknown, `Some(None)` if there was no flush.
-#[doc(hidden)]
 pub fn certain_metadata(old: &ReadableBase) -> Result<Option<Option<FlushMetadata>>, StoreError> {
     let row = old.row(flush_metadata::ROW_KEY)?;
     let metadata = row.value.map(|row| FlushMetadata::decode(&row).map_err(damaged));
@@ -89,7 +85,6 @@ pub fn certain_metadata(old: &ReadableBase) -> Result<Option<Option<FlushMetadat
 }
 
 /// Reads all rows and all current values.
-#[doc(hidden)]
 pub fn verify(view: &impl BaseView) -> Result<(), StoreError> {
     for row in view.range(&[RECORDS], Some(RECORDS_END)) {
         let (key, row) = row?;
@@ -100,7 +95,6 @@ pub fn verify(view: &impl BaseView) -> Result<(), StoreError> {
 
 /// The treatment of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Verdict {
     /// It has its true effects, unless the store refuses it.
     Decided,
@@ -111,7 +105,6 @@ pub enum Verdict {
 }
 
 /// A new state that is made of a damaged one.
-#[doc(hidden)]
 pub struct Salvage<'a, B: Base, D> {
     old: &'a ReadableBase,
     builder: Builder<B, D>,

@@ -14,15 +14,9 @@ use crate::disk::Disk;
 use crate::store::StoreError;
 use crate::store::base::Base;
 
-/// The first chunk of a backup file for a snapshot that ends with the entry `last`, at cluster version 1.
+/// The first chunk of a backup file for a snapshot that ends with the entry `last`.
 #[must_use]
-pub fn backup_title(last: EntryId) -> Bytes {
-    backup_title_at(last, ClusterVersion::V1)
-}
-
-/// Like [`backup_title`], at any cluster version.
-#[must_use]
-pub fn backup_title_at(last: EntryId, version: ClusterVersion) -> Bytes {
+pub fn backup_title(last: EntryId, version: ClusterVersion) -> Bytes {
     Title::of_state(version, last.term.0, last.index.get()).encode()
 }
 

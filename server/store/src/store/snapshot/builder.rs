@@ -70,7 +70,6 @@ const HINTS: usize = 0;
 pub(super) const ROWS: usize = 1;
 
 /// A store that is being filled.
-#[doc(hidden)]
 pub struct Builder<B, D> {
     pub(in crate::store) base: B,
     pub(super) disk: D,
@@ -214,7 +213,6 @@ fn hints_of<V>(key: &[u8], record: &Stored<V>) -> impl Iterator<Item = Bytes> {
 }
 
 /// The flush metadata of a store that has applied only a bootstrap entry with this encoded membership.
-#[doc(hidden)]
 pub fn first_metadata(payload: Bytes) -> FlushMetadata {
     let id = EntryId {
         term: Term(1),

@@ -35,7 +35,6 @@ pub(crate) fn digests_in(view: &impl BaseView) -> Vec<Option<u128>> {
 }
 
 /// The rows of each replicated table, ascending. Stored digests have this order.
-#[doc(hidden)]
 pub fn tables() -> impl Iterator<Item = KeySpan> {
     let bounds: [(&'static [u8], &'static [u8]); 6] = [
         (&[LEASES], &[ATTACHED]),

@@ -6,7 +6,6 @@ use super::part::{Position, decode, positions_of, take_row};
 use crate::store::tables::auth::{SETTINGS_ROW, login_key};
 
 /// Replaces the key in a part by its stand-in, which has the same size; `None` if the part is damaged.
-#[doc(hidden)]
 pub fn part_for_client(part: &Bytes) -> Option<Bytes> {
     let can_have_key = match positions_of(part)? {
         (Position::Rows { after }, _) if after.as_slice() >= SETTINGS_ROW => false,

@@ -113,8 +113,7 @@ impl<B: Base, D: Disk> Intake<B, D> {
             .unwrap_or(Taken::Broken(NO_ROOM)))
     }
 
-    /// Like [`Intake::take`]; `None`: the snapshot does not fit on the disk. Unstable.
-    #[doc(hidden)]
+    /// Like [`Intake::take`]; `None`: the snapshot does not fit on the disk.
     pub fn take_if_it_fits(
         &mut self,
         stores: &impl Stores<Base = B>,

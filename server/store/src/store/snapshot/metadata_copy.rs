@@ -45,7 +45,6 @@ pub fn copy_metadata(
 }
 
 /// Like [`copy_metadata`], with the digests of the tables in `base`, whose last flush this is.
-#[doc(hidden)]
 pub fn copy_flush(
     disk: &impl Disk,
     (store, base): (StoreNumber, &impl Base),
@@ -93,14 +92,12 @@ pub fn metadata_copies(disk: &impl Disk) -> Result<Vec<FlushMetadata>, StoreErro
 }
 
 /// The copy of `store`, if no later flush can have committed. The before-images of a flush precede its commit.
-#[doc(hidden)]
 pub fn current_copy<D: Disk>(disk: &D, store: StoreNumber) -> Option<FlushMetadata> {
     let (copy, _) = copy_of(disk, store)?;
     (History::last_with_images(disk, store) == Some(copy.memtable)).then_some(copy)
 }
 
 /// The digests of the tables after this flush; empty if they are unknown.
-#[doc(hidden)]
 pub fn digests_of(disk: &impl Disk, store: StoreNumber, flush: &FlushMetadata) -> Vec<Option<u128>> {
     let copy = copy_of(disk, store).filter(|(copy, _)| copy == flush);
     copy.map(|(_, digests)| digests).unwrap_or_default()

@@ -37,7 +37,6 @@ mod backup;
 mod builder;
 mod contents;
 mod difference;
-#[doc(hidden)]
 pub mod digests;
 mod for_client;
 mod intake;
@@ -49,7 +48,6 @@ mod size;
 mod source;
 mod state_file;
 #[cfg(test)]
-#[doc(hidden)]
 pub mod tests;
 #[cfg(any(test, feature = "simulation"))]
 mod twin;
@@ -57,23 +55,18 @@ mod twin;
 use raftkv_protocol::backup_file as part;
 
 pub use super::tables::auth::login_key::replace_login_key;
-pub use backup::{BackupError, BackupFile, backup_title, backup_title_at};
+pub use backup::{BackupError, BackupFile, backup_title};
 pub use builder::BATCH_BYTES;
-#[doc(hidden)]
 pub use builder::{Builder, first_metadata};
 pub use contents::Contents;
-#[doc(hidden)]
 pub use for_client::part_for_client;
 pub use intake::{Intake, NO_ROOM, Stores};
-#[doc(hidden)]
 pub use metadata_copy::{copy_flush, current_copy, digests_of};
 pub use metadata_copy::{copy_metadata, metadata_copies};
 pub use part::{Position, positions_of};
-#[doc(hidden)]
 pub use receiver::store_of_file;
 pub use receiver::{Received, Receiver, Taken, remove_history_of};
 pub use room::Shortage;
-#[doc(hidden)]
 pub use size::announced_bytes;
 pub use source::Source;
 pub use state_file::load_state;

@@ -43,7 +43,6 @@ pub fn current_store<D: Disk>(disk: &D) -> Result<StoreNumber, StoreError> {
 }
 
 /// Like [`current_store`], for a running node. It makes no sync, whose failure would have to stop the node (R37).
-#[doc(hidden)]
 pub fn current_store_again<D: Disk>(disk: &D) -> Result<StoreNumber, StoreError> {
     let found = FILE.read_again::<Fields>(disk).map_err(store_error)?;
     Ok(found.map_or(StoreNumber::FIRST, |(fields, _)| StoreNumber(fields.number)))

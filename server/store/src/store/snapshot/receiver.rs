@@ -205,7 +205,6 @@ impl<B, D: Disk> std::fmt::Debug for Receiver<B, D> {
 }
 
 /// The store to which a file of history or of copied metadata belongs; `None` for other files.
-#[doc(hidden)]
 #[must_use]
 pub fn store_of_file(name: &str) -> Option<StoreNumber> {
     store_of(name).or_else(|| store_of_copy(name))

@@ -28,12 +28,9 @@ pub(super) fn lacking() -> StoreError {
 /// Explanation for the operator of a node whose disk has no room for a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortage {
-    #[doc(hidden)]
     pub free_bytes: u64,
-    #[doc(hidden)]
     pub reserve_bytes: u64,
     /// Size of the snapshot, if its sender has announced it.
-    #[doc(hidden)]
     pub size_bytes: Option<u64>,
 }
 

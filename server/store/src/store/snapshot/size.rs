@@ -29,7 +29,6 @@ pub(super) fn announcing(part: &[u8], size_bytes: u64) -> Bytes {
 }
 
 /// Size of the snapshot on the disk of its sender; `None` if this part does not announce it, or is damaged.
-#[doc(hidden)]
 pub fn announced_bytes(part: &Bytes) -> Option<u64> {
     let (_, rest) = postcard::take_from_bytes::<Head>(split(part)?.0).ok()?;
     let size = rest.first_chunk()?;

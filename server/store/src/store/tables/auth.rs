@@ -224,7 +224,6 @@ impl AuthState {
     }
 
     /// Returns whether an archiver has reported, and no administrator has ended the archive since.
-    #[doc(hidden)]
     pub fn expects_archive(&self) -> bool {
         self.expects_archive
     }

@@ -24,8 +24,7 @@ const KEYS: usize = 2;
 const ANSWER_BYTES: usize = 3;
 const LEASED_BYTES: usize = 4;
 
-/// The clients that have granted the leases of one state. A copy takes constant time. The type is unstable.
-#[doc(hidden)]
+/// The clients that have granted the leases of one state. A copy takes constant time.
 #[derive(Clone, Debug, Default)]
 pub struct LeaseCallers(LeaseMap);
 
@@ -38,8 +37,7 @@ impl LeaseCallers {
 }
 
 impl Tables {
-    /// The clients that have granted the leases. The method is unstable.
-    #[doc(hidden)]
+    /// The clients that have granted the leases.
     #[must_use]
     pub fn lease_callers(&self) -> LeaseCallers {
         LeaseCallers(self.leases.copy())

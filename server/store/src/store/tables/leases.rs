@@ -44,7 +44,6 @@ pub(in crate::store) struct StoredLease {
 
 /// The time to live of a lease, and the log time from which it counts.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct LeaseTimes {
     pub ttl_ms: u64,
     pub renewed_us: u64,

@@ -33,8 +33,7 @@ pub(in crate::store) const REMEMBERED_US: u64 = MAX_KEY_SECONDS as u64 * 1_000_0
 const MAX_BYTES: usize = 256 << 20;
 
 /// Owner of the idempotency keys that the server makes for etcd's locks and elections, so that they do not displace
-/// the keys of clients. The constant is unstable.
-#[doc(hidden)]
+/// the keys of clients.
 pub const LOCK_KEY_OWNER: &str = "etcd locks";
 
 const FORMAT_VERSION: u8 = 1;

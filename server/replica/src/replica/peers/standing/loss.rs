@@ -18,9 +18,7 @@ pub struct DataLoss {
     /// Addresses of members, in addition to those in the flags.
     pub members: Vec<Address>,
     /// Whether the files are intact, and their member was removed or replaced.
-    #[doc(hidden)]
     pub was_removed: bool,
-    #[doc(hidden)]
     pub remains: Option<RemainingFiles>,
 }
 

@@ -92,7 +92,6 @@ mod view;
 pub use collecting::Collection;
 pub use config::BaseConfig;
 pub use engine::{CompactionStep, LsmBase};
-#[doc(hidden)]
 pub use readable::ReadableBase;
 pub(in crate::store) use readable::ReadableRow;
 pub use readable::damaged_table;

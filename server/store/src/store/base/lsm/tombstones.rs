@@ -97,8 +97,7 @@ impl LsmBase {
     }
 
     /// Further disk space with which deletes can free that of the tables (R104): for the tombstones of some rows, and for a
-    /// copy of the others. Tables that a running merge writes or has replaced count as free. Unstable.
-    #[doc(hidden)]
+    /// copy of the others. Tables that a running merge writes or has replaced count as free.
     #[must_use]
     pub fn bytes_for_merges(&self) -> u64 {
         let listed = self.row_statistics().bytes;

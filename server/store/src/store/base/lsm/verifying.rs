@@ -161,11 +161,10 @@ pub(super) fn note_new_tables(newest: &Held, before: &[u64]) {
 
 impl LsmBase {
     /// Verifies all present tables against their checksums in the list, from new to old. Calls `rest` with the number
-    /// of bytes between two reads; the call can end the check. Only one replaced table stays on disk for it. Unstable.
+    /// of bytes between two reads; the call can end the check. Only one replaced table stays on disk for it.
     ///
     /// # Errors
     /// Damage, or an error of the file system.
-    #[doc(hidden)]
     pub fn check_tables(&self, rest: &mut dyn FnMut(u64) -> ControlFlow<()>) -> Result<(), StoreError> {
         let numbers = self.newest().tables().concat();
         for number in numbers {

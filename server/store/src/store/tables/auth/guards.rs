@@ -52,7 +52,6 @@ impl AuthState {
     }
 
     /// Returns whether the user of a guard still has the password and the token of that time.
-    #[doc(hidden)]
     pub fn is_same_login(&self, guard: &Guard) -> bool {
         let Guard::User {
             name,

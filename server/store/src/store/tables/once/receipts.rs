@@ -97,7 +97,6 @@ pub(in crate::store) fn receipts_of<'k>(
 /// # Errors
 /// If the LSM store fails or a row is damaged.
 #[cfg(any(test, feature = "simulation"))]
-#[doc(hidden)]
 pub fn remembered_in(view: &impl BaseView) -> Result<BTreeMap<Vec<u8>, Outcome>, StoreError> {
     let tables = crate::store::tables::tables_in(view)?;
     let state = crate::store::records::reading::flush_metadata_in(view)?;

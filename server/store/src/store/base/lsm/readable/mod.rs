@@ -49,7 +49,6 @@ pub(in crate::store) struct ReadableRow {
 }
 
 /// The readable parts of an LSM store.
-#[doc(hidden)]
 pub struct ReadableBase {
     /// The tables of the state, from new to old.
     tables: Vec<(Listed, ReadableTable)>,
