@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 use std::path::Path;
 
-use raftkv_core::disk::RealDisk;
-use raftkv_core::log::{Log, LogConfig, LogOwner};
-use raftkv_core::membership::Membership;
+use raftkv_log::disk::RealDisk;
+use raftkv_log::membership::Membership;
+use raftkv_log::{Log, LogConfig, LogOwner};
 use raftkv_protocol::{ClusterId, NodeId};
 use raftkv_raft::{
     Configuration, Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber,

@@ -3,11 +3,12 @@
 use std::hint::black_box;
 use std::time::Duration;
 
-use raftkv_core::internal::{Found, Input, Output, Patience, ReadOptions, Replica, Start};
-use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, Token};
-use raftkv_core::store::StoreConfig;
 use raftkv_protocol::{Address, CheckedCommand, Introduction, NodeId, NodeName, Request};
 use raftkv_raft::Time;
+use raftkv_replica::{
+    Found, Hop, Input, Output, Patience, ReadOptions, Replica, ReplicaSettings, RetentionConfig, Start, Token,
+};
+use raftkv_store::StoreConfig;
 
 use crate::commands::{put as put_command, scattered};
 use crate::{BATCH, Operation};
@@ -114,7 +115,7 @@ fn config() -> ReplicaSettings {
         http: None,
         peers: vec![(name, address)],
         heard: Vec::new(),
-        formed: None,
+        initialized: None,
     };
     ReplicaSettings {
         max_pending_requests: 2 * BATCH,

@@ -3,8 +3,8 @@
 use std::hint::black_box;
 
 use bytes::Bytes;
-use raftkv_core::store::{Looked, Store, StoreConfig};
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, Stamp, Term};
+use raftkv_store::{Looked, Store, StoreConfig};
 
 use crate::Operation;
 use crate::commands::{KEYS, key, put, scattered};

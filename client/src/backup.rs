@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchiveRequest, ChangesRequest, Source};
-use raftkv_protocol::internal::{LeasePage, OwnedPage};
-use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request};
+use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, LeasePage, OwnedPage, Request};
 use tokio::time::Instant;
 
 use crate::client::{Asked, Client, unexpected};

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{ErrorCode, Failure, Revision};
+use raftkv_protocol::{ErrorCode, Failure, Reason, Revision};
 use raftkv_tls::TlsError;
 use thiserror::Error;
 

@@ -8,10 +8,9 @@ mod undo;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{LastChange, UndoReader, UndoSubject};
 use raftkv_protocol::{
-    Answer, At, Consistency, DiffPage, HistoryPage, HistoryRequest, HistorySubject, KeySpan, Request,
-    Revision, Revisions,
+    Answer, At, Consistency, DiffPage, HistoryPage, HistoryRequest, HistorySubject, KeySpan, LastChange,
+    Request, Revision, Revisions, UndoReader, UndoSubject,
 };
 
 use crate::client::{Client, unexpected};

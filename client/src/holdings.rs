@@ -1,9 +1,8 @@
 //! The requests of `kvctl quota`. They are no stable part of the library.
 
-use raftkv_protocol::internal::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, LeaseId, Owner,
-    Request, SessionId,
+    Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, Forgetting, Holding,
+    Holdings, HoldingsQuestion, LeaseId, Occupied, Owner, Request, SessionId,
 };
 
 use crate::client::{Client, unexpected};

@@ -1,7 +1,6 @@
 //! The places of the leader and of the voters, for clusters with several sites.
 
-use raftkv_protocol::internal::Placement;
-use raftkv_protocol::{Answer, Member, NodeName, Request, RosterRequest};
+use raftkv_protocol::{Answer, Member, MemberTableRequest, NodeName, Placement, Request};
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};
@@ -25,7 +24,7 @@ impl Client {
 
     async fn place(&self, placement: Placement) -> Result<Vec<Member>, Error> {
         match self
-            .execute(Request::Roster(RosterRequest::Place(placement).into()))
+            .execute(Request::MemberTable(MemberTableRequest::Place(placement).into()))
             .await?
         {
             Answer::Members(members) => Ok(members),

@@ -1,7 +1,7 @@
 //! Reservations: members that were added through the etcd API, and whose nodes have not joined yet.
 
 use raftkv_protocol::{
-    Answer, ErrorCode, Failure, MemberId, Request, Reservation, RosterChange, RosterRequest,
+    Answer, ErrorCode, Failure, MemberId, MemberTableChange, MemberTableRequest, Request, Reservation,
 };
 
 use crate::client::{Client, unexpected};
@@ -15,8 +15,11 @@ impl Client {
     /// # Errors
     /// If no endpoint answers in time.
     pub async fn reservations(&self) -> Result<Vec<Reservation>, Error> {
-        match self.execute(Request::Roster(RosterRequest::List.into())).await? {
-            Answer::Roster(list) => Ok(list.map(|list| list.reservations).unwrap_or_default()),
+        match self
+            .execute(Request::MemberTable(MemberTableRequest::List.into()))
+            .await?
+        {
+            Answer::MemberTable(list) => Ok(list.map(|list| list.reservations).unwrap_or_default()),
             other => Err(unexpected(EXPECTED, &other, Applied::No)),
         }
     }
@@ -26,9 +29,9 @@ impl Client {
     /// # Errors
     /// [`Error::Rejected`] if the id is unknown, or the removal of the member would lose the majority.
     pub async fn remove_reservation(&self, id: MemberId) -> Result<(), Error> {
-        let request = RosterRequest::Change(RosterChange::Remove(id));
-        match self.execute(Request::Roster(request.into())).await? {
-            Answer::Roster(outcome) => outcome.map(drop).map_err(|error| {
+        let request = MemberTableRequest::Change(MemberTableChange::Remove(id));
+        match self.execute(Request::MemberTable(request.into())).await? {
+            Answer::MemberTable(outcome) => outcome.map(drop).map_err(|error| {
                 Error::Rejected(Failure::new(ErrorCode::MembershipRefused, error.to_string()))
             }),
             other => Err(unexpected(EXPECTED, &other, Applied::Unknown)),

@@ -40,7 +40,7 @@ impl Kind {
             Request::Auth(auth) if auth.is_change() => Kind::Write,
             Request::Auth(auth) if matches!(**auth, AuthRequest::WhoAmI | AuthRequest::Top(_)) => Kind::Local,
             Request::Auth(_) => Kind::Read,
-            Request::Roster(roster) if roster.is_change() => Kind::Write,
+            Request::MemberTable(roster) if roster.is_change() => Kind::Write,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,
             Request::Get { .. } => Kind::Read,
             Request::Range(range) if range.consistency.is_local() => Kind::Local,
@@ -52,7 +52,7 @@ impl Kind {
             | Request::WatchControl(_)
             | Request::Status
             | Request::NodeInfo
-            | Request::Roster(_)
+            | Request::MemberTable(_)
             | Request::Backup(_)
             | Request::Scrub(ScrubCommand::Status) => Kind::Local,
         }
@@ -250,7 +250,7 @@ pub(crate) fn name(answer: &Answer) -> &'static str {
         Answer::Watch(_) => "an event of a watch",
         Answer::NodeInfo(_) => "the versions of a node",
         Answer::Auth(_) => "an answer about users",
-        Answer::Roster(_) => "the members and reservations",
+        Answer::MemberTable(_) => "the members and reservations",
         Answer::Scrub(_) => "the state of the scrub",
         Answer::Backup(_) => "a piece of a backup",
     }

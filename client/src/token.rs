@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{ErrorCode, Failure, RejectionCode};
+use raftkv_protocol::{ErrorCode, Failure, Reason, RejectionCode};
 use raftkv_tls::text;
 use raftkv_tls::token::{MAX_TOKEN_BYTES, Token, TokenError};
 

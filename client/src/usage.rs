@@ -1,7 +1,8 @@
 //! Keys and bytes of each folder below a prefix.
 
-use raftkv_protocol::internal::common_spans;
-use raftkv_protocol::{Answer, At, Consistency, KeySpan, RangeRequest, Request, Usage, UsageRanking};
+use raftkv_protocol::{
+    Answer, At, Consistency, KeySpan, RangeRequest, Request, Usage, UsageRanking, common_spans,
+};
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};

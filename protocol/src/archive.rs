@@ -30,9 +30,9 @@ pub enum ArchiveRequest {
     /// Begins a backup of what the node has applied, without a leader. It can lack acknowledged writes, so it is
     /// for operators, and no archiver sends it.
     BeginStale,
-    /// Reads changes. The piece is an encoded [`OwnedPage`](crate::internal::OwnedPage).
+    /// Reads changes. The piece is an encoded [`OwnedPage`](crate::OwnedPage).
     Changes(ChangesRequest),
-    /// Reads the leases after this one. The piece is an encoded [`LeasePage`](crate::internal::LeasePage).
+    /// Reads the leases after this one. The piece is an encoded [`LeasePage`](crate::LeasePage).
     LeasesAfter(LeaseId),
 }
 

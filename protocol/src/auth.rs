@@ -21,8 +21,8 @@ pub use rate_limit::{
     LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
 };
 
-use crate::internal::{Holdings, HoldingsQuestion};
 use crate::{Grouping, KeySpan, Top};
+use crate::{Holdings, HoldingsQuestion};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
 pub const ROOT: &str = "root";

@@ -41,7 +41,7 @@ impl Title {
     /// The header for a state of this cluster version.
     ///
     /// Versions 3 to 7 have the records of version 2, so `kvctl` 0.3 can verify and archive their backups. A server
-    /// finds the version of the state in the flush metadata, and refuses one that it does not know.
+    /// finds the version of the state in the checkpoint, and refuses one that it does not know.
     #[must_use]
     pub fn of_state(version: ClusterVersion, term: u64, index: u64) -> Title {
         let version = match version {
@@ -115,11 +115,11 @@ pub fn expect_end(file: &mut impl Read) -> io::Result<()> {
     }
 }
 
-fn read_piece(file: &mut impl Read, most: u32) -> io::Result<Bytes> {
+fn read_piece(file: &mut impl Read, max: u32) -> io::Result<Bytes> {
     let mut length = [0; 4];
     file.read_exact(&mut length).map_err(cut_off)?;
     let length = u32::from_le_bytes(length);
-    if length > most {
+    if length > max {
         return Err(invalid(TOO_LONG));
     }
     // Memory grows with the data read, not with the announced length.

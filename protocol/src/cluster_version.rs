@@ -4,8 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::internal::Sites;
-use crate::{Address, Limits, NodeId, Repair};
+use crate::{Address, Limits, NodeId, Repair, Sites};
 
 /// Version of the replicated state machine. All members apply the log by the rules of the same version, so a
 /// member needs a build that knows it. It never decreases.

@@ -348,7 +348,7 @@ impl CheckedCommand {
 
     /// Puts a guard before the command, instead of the one that it has.
     pub fn set_guard(&mut self, guard: &Guard) {
-        self.encoded = crate::internal::with_guard(&self.encoded, guard);
+        self.encoded = crate::with_guard(&self.encoded, guard);
     }
 
     /// Returns whether a guard precedes the command.
@@ -551,11 +551,11 @@ pub(crate) fn check_ttl(ttl_ms: u64) -> Result<(), Failure> {
 
 fn check_once(idempotency_key: &[u8], command: &[u8], limits: &Limits) -> Result<(), Failure> {
     let refused = |message: String| Err(Failure::new(ErrorCode::BadRequest, message));
-    let most = match Owner::of_idempotency_key(idempotency_key) {
+    let max = match Owner::of_idempotency_key(idempotency_key) {
         Some(_) => MAX_IDEMPOTENCY_KEY_BYTES + OWNED_KEY_BYTES,
         None => MAX_IDEMPOTENCY_KEY_BYTES,
     };
-    if !(1..=most).contains(&idempotency_key.len()) {
+    if !(1..=max).contains(&idempotency_key.len()) {
         return refused(format!(
             "the idempotency key has {} bytes; it must have 1 to {MAX_IDEMPOTENCY_KEY_BYTES}",
             idempotency_key.len()

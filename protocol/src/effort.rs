@@ -3,14 +3,14 @@
 use crate::{Command, Keys, Lifetime, Op, Txn, decode_command};
 
 /// Number of steps beyond which the size of a transaction says too little about its work.
-const MOST_PLAIN_STEPS: usize = 64;
+const MAX_PLAIN_STEPS: usize = 64;
 
 /// Largest transaction that counts as the request for a lock: its steps, and the bytes of its value.
-const MOST_LOCK_STEPS: usize = 8;
-const MOST_LOCK_BYTES: usize = 1024;
+const MAX_LOCK_STEPS: usize = 8;
+const MAX_LOCK_BYTES: usize = 1024;
 
 /// The start of a status's explanation while committed entries wait long to be applied.
-pub const BACKLOG: &str = crate::internal::Reason::Backlog.text();
+pub const BACKLOG: &str = crate::Reason::Backlog.text();
 
 /// A number for the client that has sent a write. It is the same on all nodes; the default is an unknown client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -81,7 +81,7 @@ impl Effort {
         let is_range = |keys: &Keys<'_>| matches!(keys, Keys::Range { .. });
         let steps = txn.compare.len() + txn.then.len() + txn.otherwise.len();
         let mut is_open_ended =
-            steps > MOST_PLAIN_STEPS || txn.compare.iter().any(|compare| is_range(&compare.keys));
+            steps > MAX_PLAIN_STEPS || txn.compare.iter().any(|compare| is_range(&compare.keys));
         let mut lane = Lane::Data;
         for op in txn.then.iter().chain(&txn.otherwise) {
             match op {
@@ -94,7 +94,7 @@ impl Effort {
                     value: Some(value),
                     lifetime: Lifetime::Lease(_),
                     ..
-                } if steps <= MOST_LOCK_STEPS && value.len() <= MOST_LOCK_BYTES => lane = Lane::Control,
+                } if steps <= MAX_LOCK_STEPS && value.len() <= MAX_LOCK_BYTES => lane = Lane::Control,
                 Op::Put { .. } | Op::Update { .. } | Op::Increment { .. } => {}
                 Op::Delete { keys, .. } | Op::Get { keys, .. } | Op::Select { keys, .. } => {
                     is_open_ended |= is_range(keys);

@@ -24,7 +24,7 @@ pub const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=1;
 /// The feature bits of release 0.8.0, the oldest one that this program works with. That release looks for each of them.
 pub const BASE_FEATURES: u64 = 0xff9d_057b;
 
-/// Feature bit: the listener understands [`NodeMessage::HistoryCut`](crate::internal::NodeMessage::HistoryCut).
+/// Feature bit: the listener understands [`NodeMessage::HistoryCut`](crate::NodeMessage::HistoryCut).
 pub const HISTORY_CUTS: u64 = 1 << 22;
 
 /// Feature bit: the listener lets the tokens of logins expire. That depends on its settings, so the bit is no part

@@ -82,6 +82,22 @@ pub struct KeySpan {
 }
 
 impl KeySpan {
+    /// Splits the range into the keys before `key` and the rest.
+    #[must_use]
+    pub fn cut_at(self, key: Bytes) -> (KeySpan, KeySpan) {
+        let before = KeySpan {
+            from: self.from,
+            to: Some(key.clone()),
+        };
+        (
+            before,
+            KeySpan {
+                from: key,
+                to: self.to,
+            },
+        )
+    }
+
     /// Merges overlapping and adjacent spans and sorts them, so that a range across two adjacent ones lies within
     /// one. Empty spans are left out.
     #[must_use]

@@ -34,6 +34,7 @@
 //! Timeouts, reconnects and retries are implemented by the client and the server. Frames are neither
 //! encrypted nor authenticated: the checksum detects damage, not manipulation. For TLS see the crate
 //! `raftkv-tls`.
+
 #![forbid(unsafe_code)]
 
 pub mod archive;
@@ -52,21 +53,29 @@ mod foreign;
 mod frame;
 mod handshake;
 mod history;
-pub mod internal;
+mod history_cut;
+mod holdings;
 mod kv;
+mod lease_pages;
 mod limits;
+mod member_table;
 mod membership;
 mod negotiate;
+mod node_message;
+mod node_report;
 mod owner;
 mod peer;
+mod pieces;
+mod placement;
 mod query;
 mod range;
+mod reason;
 mod rejoin;
 mod repair;
 mod replay;
 mod request;
-mod roster;
 mod scrub;
+mod shell;
 mod spans;
 mod time_text;
 mod top;
@@ -78,6 +87,7 @@ mod used_leases;
 mod watch;
 mod wire;
 
+pub use auth::guard::with_guard;
 pub use auth::{
     AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
     LOGIN_TOKEN_PREFIX, LimitScope, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES,
@@ -88,6 +98,8 @@ pub use auth::{
 pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};
 pub use cluster_version::{AdmittedSizes, ClusterVersion, NodeDetails, NodeInfo, VersionMessage};
+pub use command::key_terms::{KeyTerms, MAX_KEY_SECONDS};
+pub use command::walk::{Part, decode_inner};
 pub use command::{
     CheckedCommand, Command, CommandError, Condition, MAX_IDEMPOTENCY_KEY_BYTES, MAX_TTL_MS, decode_command,
 };
@@ -96,6 +108,7 @@ pub use effort::{BACKLOG, Effort, Lane, Sender};
 pub use error::{EntriesError, ProtocolError};
 pub use error_code::{ErrorCode, Retry};
 pub use foreign::Foreign;
+pub use frame::SkippedBody;
 pub use frame::{
     FRAME_HEADER_BYTES, FrameDecoder, FrameError, HANDSHAKE_BYTES, RESERVE_STEP_BYTES, write_frame,
 };
@@ -107,20 +120,33 @@ pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,
     MAX_PAGE_CHANGES,
 };
+pub use history_cut::{HistoryCut, HistoryLimit};
+pub use holdings::{Forgetting, Holding, Holdings, HoldingsQuestion, Occupied};
 pub use kv::{KeySpan, KeyValue, LeaseId, Once, SESSION_WINDOW, SessionId, key_after, prefix_end};
+pub use lease_pages::{ArchivedLease, LEASES_PER_PAGE, LeasePage, OwnedPage};
 pub use limits::{Limits, MAX_ANSWER_BYTES, MAX_VALUE_BYTES};
+pub use member_table::{
+    ListedMember, MAX_RESERVATIONS, MAX_URL_BYTES, MAX_URLS, MemberId, MemberList, MemberTableAnswer,
+    MemberTableChange, MemberTableError, MemberTableRequest, Reservation, UrlReport, Urls, address_in_url,
+    are_peer_urls, urls_contain,
+};
 pub use membership::{
-    Admission, Force, JoinRequest, JoinRequestPath, MemberCommand, MembershipMessage, MembershipStatus,
-    MembershipStatusReply, Presence, Promotion, RoomReport,
+    Admission, Announcement, Force, FreeSpaceReport, JoinRequest, JoinRequestPath, MemberCommand,
+    MembershipMessage, MembershipStatus, MembershipStatusReply, Promotion,
 };
 pub use negotiate::{Availability, Listener, Proof, negotiate};
+pub use node_message::{NodeMessage, Promises, Restore};
+pub use node_report::{Account, Decisions, FenceCause, NodeReport, Occasion, Residence, VotingState};
 pub use owner::Owner;
 pub use peer::{
-    Bootstrap, FormedIn, Introduction, PeerMessage, RaftBody, RaftMessage, SnapshotProgress, WireEntry,
+    Bootstrap, Introduction, KnownCluster, PeerMessage, RaftBody, RaftMessage, SnapshotProgress, WireEntry,
     WireEntryId,
 };
+pub use pieces::{Flush, FoundRows, Pieces, WantedRows};
+pub use placement::{Placement, Sites};
 pub use query::{Query, SortBy};
 pub use range::{At, Cursor, MAX_PAGE_BYTES, MAX_PAGE_KEYS, Order, RangePage, RangeRequest};
+pub use reason::Reason;
 pub use rejoin::{RejoinMessage, RejoinVerdict};
 pub use repair::{Repair, RepairKind, RepairStep};
 pub use replay::{Hold, MAX_REPLAYED_REVISION, Replay, ReplayedChange, ReplayedRecord};
@@ -128,12 +154,10 @@ pub use request::{
     Answer, Consistency, Failure, Header, LeaderHint, LeaseQuery, LeaseState, MAX_PAGE_LEASES, Member,
     ReadBasis, Record, Request, Response, RoleName, Status, WatchControl,
 };
-pub use roster::{
-    ListedMember, MAX_RESERVATIONS, MAX_URL_BYTES, MAX_URLS, MemberId, MemberList, Reservation, RosterAnswer,
-    RosterChange, RosterError, RosterRequest, UrlReport, Urls, address_in_url, are_peer_urls, urls_contain,
-};
 pub use scrub::{CheckedFiles, DifferingMember, ScrubCommand, ScrubPass, ScrubState};
+pub use shell::{is_control, shell_operand, shell_word};
 pub use spans::Spans;
+pub use spans::{common_spans, whole_prefixes};
 pub use time_text::{DurationError, format_duration, format_utc, parse_duration};
 pub use top::{Consumer, Grouping, Load, MAX_TOP_DEPTH, MAX_TOP_ROWS, TOP_SAMPLE, Top};
 pub use txn::{
@@ -142,6 +166,10 @@ pub use txn::{
     Txn, TxnResult, unwrap_omitted, without_records,
 };
 pub use types::{Address, ClusterId, GroupId, HistoryEpoch, NodeId, NodeName, RequestId, Revision};
+pub use undo::{
+    Exchange, LastChange, UndoBatch, UndoCapacity, UndoEffect, UndoOptions, UndoPlan, UndoReader, UndoStep,
+    UndoSubject, undo_permission_check, written_revision,
+};
 pub use undo::{Revisions, UndoAction};
 pub use usage::{Usage, UsageEntry, UsageRanking};
 pub use watch::{EventFilter, PartKind, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow};
@@ -150,3 +178,7 @@ pub use wire::{
     decode_response, encode_handshake_reply, encode_hello, encode_hello_line, encode_peer, encode_request,
     encode_response,
 };
+pub use wire::{begin_watch_response, encode_watch_part, peek_request};
+
+/// Name of the role that permits backups and archiving. It is stored like any other role.
+pub const BACKUP_ROLE: &str = "raftkv:backup";

@@ -71,11 +71,11 @@ pub enum MembershipMessage {
     /// Admission of a new node, sent by a member once the configuration names that node.
     Admit(Admission),
     /// Announcement of a member: its identity, address and incarnation.
-    Present(Presence),
+    Announce(Announcement),
     /// Reply to an announcement.
     MembershipStatus(MembershipStatusReply),
     /// Disk space report of a member.
-    Room(RoomReport),
+    FreeSpace(FreeSpaceReport),
     /// Question or report about the highest cluster version of a node.
     Version(VersionMessage),
     /// Report of a member about its URLs.
@@ -115,7 +115,7 @@ pub struct Admission {
 
 /// Announcement of a member's address and incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Presence {
+pub struct Announcement {
     /// Cluster of the sender.
     pub cluster: ClusterId,
     /// Identity of the sender.
@@ -137,7 +137,7 @@ pub struct Presence {
 /// Report whether a member's disk has free space. A leader without space transfers leadership to a voter that
 /// has some.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RoomReport {
+pub struct FreeSpaceReport {
     /// Cluster of the sender.
     pub cluster: ClusterId,
     /// Identity of the sender.
@@ -146,7 +146,7 @@ pub struct RoomReport {
     pub is_low: bool,
 }
 
-/// Reply to a [`Presence`].
+/// Reply to a [`Announcement`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipStatusReply {
     /// Identity of the receiver.

@@ -7,9 +7,10 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::internal::NodeMessage;
 use crate::types::fixed_length;
-use crate::{Address, ClusterId, GroupId, HISTORY_CUTS, Member, MembershipMessage, NodeId, NodeName};
+use crate::{
+    Address, ClusterId, GroupId, HISTORY_CUTS, Member, MembershipMessage, NodeId, NodeMessage, NodeName,
+};
 
 /// A message from one node to another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,12 +56,12 @@ pub struct Introduction {
     /// created later.
     pub heard: Vec<NodeId>,
     /// Cluster of this node; `None`: it belongs to none yet.
-    pub formed: Option<FormedIn>,
+    pub initialized: Option<KnownCluster>,
 }
 
 /// Description of a cluster, sent by a member on request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FormedIn {
+pub struct KnownCluster {
     /// Id of the cluster.
     pub cluster: ClusterId,
     /// Members known to the sender.

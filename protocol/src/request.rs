@@ -8,9 +8,9 @@ use thiserror::Error;
 
 use crate::{
     Address, AuthAnswer, AuthRequest, BackupPiece, BackupRequest, CheckedCommand, ClusterId, DiffPage,
-    ErrorCode, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, MemberCommand, NodeId, NodeInfo, NodeName,
-    RangePage, RangeRequest, Revision, RosterAnswer, RosterRequest, ScrubCommand, ScrubState, SessionId,
-    TxnResult, WatchPart, WatchRequest,
+    ErrorCode, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, MemberCommand, MemberTableAnswer,
+    MemberTableRequest, NodeId, NodeInfo, NodeName, RangePage, RangeRequest, Revision, ScrubCommand,
+    ScrubState, SessionId, TxnResult, WatchPart, WatchRequest,
 };
 
 /// Consistency of a read.
@@ -99,7 +99,7 @@ pub enum Request {
     /// Reads or changes users, roles and tokens, or logs in. The receiving node serves it.
     Auth(Box<AuthRequest>),
     /// Lists or changes members and reservations by their public ids.
-    Roster(Box<RosterRequest>),
+    MemberTable(Box<MemberTableRequest>),
     /// Returns a lease with a page of its keys, as [`Answer::Lease`]. An empty page is the last one.
     LeaseKeys {
         /// The lease.
@@ -243,8 +243,8 @@ pub enum Answer {
     NodeInfo(NodeInfo),
     /// Answer to [`Request::Auth`].
     Auth(Box<AuthAnswer>),
-    /// Answer to [`Request::Roster`].
-    Roster(Box<RosterAnswer>),
+    /// Answer to [`Request::MemberTable`].
+    MemberTable(Box<MemberTableAnswer>),
 }
 
 /// State of a lease.

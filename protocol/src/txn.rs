@@ -468,12 +468,12 @@ impl<'a> Txn<'a> {
 
     /// Checks one nesting level. `count` is the number of conditions and operations checked so far.
     fn check_at(&self, level: Level, count: &mut usize, limits: &Limits) -> Result<(), Failure> {
-        let most = match level.0 {
+        let max = match level.0 {
             Dialect::Native => MAX_TXN_DEPTH,
             Dialect::Etcd => MAX_ETCD_TXN_DEPTH,
         };
-        if level.1 > most {
-            return Err(refused(format!("transactions are nested more than {most} deep")));
+        if level.1 > max {
+            return Err(refused(format!("transactions are nested more than {max} deep")));
         }
         *count += self.compare.len() + self.then.len() + self.otherwise.len();
         if *count > MAX_TXN_OPS {

@@ -1,7 +1,6 @@
 //! The leases that a command renews, revokes or attaches keys to.
 
-use crate::internal::Part;
-use crate::{Command, LeaseId, Lifetime, Op};
+use crate::{Command, LeaseId, Lifetime, Op, Part};
 
 impl Command<'_> {
     /// The leases that the command can renew, revoke or attach keys to, in either branch. They can repeat.

@@ -3,16 +3,16 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use raftkv_protocol::internal::shell_word;
+use raftkv_log::LogError;
+use raftkv_log::disk::{DataDirectoryError, SmallFileError};
+use raftkv_node::data_directory::identity::IdentityError;
+use raftkv_node::startup::Fault;
+use raftkv_protocol::shell_word;
 use raftkv_raft::RestoreError;
+use raftkv_store::StoreError;
 use thiserror::Error;
 
 use crate::config::{ConfigError, HostPort};
-use crate::data_directory::identity::IdentityError;
-use crate::disk::{DataDirectoryError, SmallFileError};
-use crate::life::Fault;
-use crate::log::LogError;
-use crate::store::StoreError;
 
 /// Error of a server, as one message for the operator.
 #[derive(Debug, Error)]
@@ -75,7 +75,7 @@ pub(crate) enum ServerError {
     )]
     Restore(#[from] RestoreError),
     #[error("the log's bootstrap entry can not be read: {0}")]
-    Bootstrap(#[from] crate::membership::UnreadableMembership),
+    Bootstrap(#[from] raftkv_log::membership::UnreadableMembership),
     #[error("the consensus settings contradict each other: {0}")]
     Settings(#[from] raftkv_raft::ConfigError),
     #[error("failed to get random numbers from the system: {0}")]

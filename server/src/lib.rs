@@ -27,7 +27,3 @@ mod transport;
 mod workers;
 
 pub use commands::run_program;
-use raftkv_core::{
-    client, data_directory, disk, internal, jobs, life, log, membership, rate_limits, recovery, replica,
-    rights, shares, store, watch,
-};

@@ -1,4 +1,4 @@
-//! A semaphore that clients share by the rule of [`crate::shares`].
+//! A semaphore that clients share by the rule of [`raftkv_store::shares`].
 //!
 //! A lone client gets all permits. Others then get some from the reserve, and the smallest share gets the next
 //! free one. Clients with equal shares take turns.
@@ -11,9 +11,9 @@ use tokio::sync::oneshot;
 
 pub(crate) use turns::{Turn, Turns};
 
-use crate::client::ClientKey;
-use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard};
+use raftkv_store::client::ClientKey;
+use raftkv_store::shares::Shares;
 
 /// The permits, shared by their clones.
 #[derive(Clone, Debug)]

@@ -11,7 +11,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raftkv_core::system::uses_linux_features;
+use raftkv_log::system::uses_linux_features;
 use rustix::process::{Resource, getrlimit};
 use socket2::{Domain, Socket, Type};
 use tokio::net::TcpStream;
@@ -53,7 +53,7 @@ pub(crate) fn time_since_boot() -> Duration {
 }
 
 /// The highest limit of open files that this process can set; `None`: it has no limit.
-pub(crate) fn most_open_files() -> Option<u64> {
+pub(crate) fn max_open_files() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
     if uses_linux_features() {
         return limit.maximum;

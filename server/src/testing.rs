@@ -52,6 +52,12 @@ impl TestServer {
         self.0.addresses.http
     }
 
+    /// Address of `--probes`.
+    #[must_use]
+    pub fn probes_address(&self) -> Option<SocketAddr> {
+        self.0.addresses.probes
+    }
+
     /// Stops gracefully, and returns when the data directory is free.
     ///
     /// # Errors

@@ -4,8 +4,8 @@
 mod targets;
 
 use fastrand::Rng;
-use raftkv_core::disk::RealDisk;
-use raftkv_core::store::base::{BaseConfig, LsmBase};
+use raftkv_log::disk::RealDisk;
+use raftkv_store::base::{BaseConfig, LsmBase};
 
 /// Provides an empty store for a backup.
 fn with_store(restore: impl FnOnce(LsmBase, RealDisk)) {

@@ -28,5 +28,5 @@ fn no_crate_gets_other_features_than_in_the_whole_workspace() {
         missing.is_empty(),
         "add to tests/features/Cargo.toml: {missing:#?}"
     );
-    assert_ne!(features("--package=raftkv-core"), all);
+    assert_ne!(features("--package=raftkv-node"), all);
 }

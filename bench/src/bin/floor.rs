@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 /// Size of a put, about that of an entry with a value of 256 bytes.
 const PUT_BYTES: usize = 300;
-const MOST_PUTS_IN_A_BATCH: usize = 100;
+const MAX_PUTS_IN_A_BATCH: usize = 100;
 const LOG_BYTES: usize = 16 << 20;
 
 /// A file that is overwritten in a circle, so that no sync has to write metadata.
@@ -57,7 +57,7 @@ fn serve(address: &str, path: &str, followers: &[&str]) -> io::Result<()> {
     let mut log = Log::create(path)?;
     let followers = followers.iter().map(|follower| connect(follower));
     let mut followers = followers.collect::<io::Result<Vec<_>>>()?;
-    let mut buffer = vec![0; MOST_PUTS_IN_A_BATCH * PUT_BYTES];
+    let mut buffer = vec![0; MAX_PUTS_IN_A_BATCH * PUT_BYTES];
     let listener = TcpListener::bind(address)?;
     println!("listening");
     for caller in listener.incoming() {
@@ -83,7 +83,7 @@ fn serve(address: &str, path: &str, followers: &[&str]) -> io::Result<()> {
 /// Prints the number of puts, and their median latency in microseconds.
 fn call(address: &str, rate: u32, length: Duration) -> io::Result<()> {
     let mut leader = connect(address)?;
-    let mut buffer = vec![1; MOST_PUTS_IN_A_BATCH * PUT_BYTES];
+    let mut buffer = vec![1; MAX_PUTS_IN_A_BATCH * PUT_BYTES];
     let mut latencies = Vec::new();
     let start = Instant::now();
     while start.elapsed() < length {
@@ -92,7 +92,7 @@ fn call(address: &str, rate: u32, length: Duration) -> io::Result<()> {
             let due = start + interval * (latencies.len() as u32 + 1);
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             let overdue = due.elapsed().as_nanos() / interval.as_nanos().max(1);
-            puts = MOST_PUTS_IN_A_BATCH.min(1 + overdue as usize);
+            puts = MAX_PUTS_IN_A_BATCH.min(1 + overdue as usize);
         }
         let sent = Instant::now();
         leader.write_all(&buffer[..puts * PUT_BYTES])?;

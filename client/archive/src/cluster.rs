@@ -1,9 +1,8 @@
 //! The requests of an archiver to its cluster.
 
 use bytes::Bytes;
-use raftkv_protocol::Failure;
 use raftkv_protocol::archive::{ChangesRequest, Source};
-use raftkv_protocol::internal::OwnedPage;
+use raftkv_protocol::{Failure, OwnedPage};
 use thiserror::Error;
 
 /// Failure of a request to the cluster.

@@ -7,8 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ArchivedChange, Moment, Source, StateSummary};
-use raftkv_protocol::internal::ArchivedLease;
-use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
+use raftkv_protocol::{ArchivedLease, ClusterVersion, LeaseId, Revision};
 
 use super::format::{Sample, Segment};
 use super::plan::{Chain, Pass, Point, Target};

@@ -3,8 +3,7 @@
 use raftkv_protocol::archive::{
     ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Digests, Moment, Present, Source,
 };
-use raftkv_protocol::internal::{ArchivedLease, LeasePage};
-use raftkv_protocol::{ClusterVersion, LeaseId, Revision};
+use raftkv_protocol::{ArchivedLease, ClusterVersion, LeaseId, LeasePage, Revision};
 
 use super::clock::jumps;
 use super::format::{Body, Header, Sample, Segment};

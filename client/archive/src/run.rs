@@ -19,8 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_protocol::archive::{ChangesRequest, Source};
-use raftkv_protocol::internal::OwnedPage;
-use raftkv_protocol::{ErrorCode, format_utc};
+use raftkv_protocol::{ErrorCode, OwnedPage, format_utc};
 use raftkv_tls::encryption::PublicKeys;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};

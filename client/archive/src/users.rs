@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// The first two bytes of the keys of the rows. These and the next types repeat the stored format, which
-/// `server/store/src/store/tables/auth.rs` defines.
+/// `server/store/src/tables/auth.rs` defines.
 const SETTINGS: [u8; 2] = [9, 0];
 const USER: [u8; 2] = [9, 1];
 const ROLE: [u8; 2] = [9, 2];

@@ -1,7 +1,6 @@
 //! Sends the requests of the parts of an undo.
 
-use raftkv_protocol::internal::{Exchange, UndoCapacity};
-use raftkv_protocol::{Answer, ErrorCode, Limits, Request, decode_command};
+use raftkv_protocol::{Answer, ErrorCode, Exchange, Limits, Request, UndoCapacity, decode_command};
 
 use crate::client::{Client, unexpected};
 use crate::error::{Applied, Error};

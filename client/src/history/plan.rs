@@ -6,8 +6,7 @@ use std::io::{self, ErrorKind, Read, Seek, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
-use raftkv_protocol::internal::{UndoPlan, UndoSubject};
-use raftkv_protocol::{ClusterId, DiffPage, ErrorCode, Failure};
+use raftkv_protocol::{ClusterId, DiffPage, ErrorCode, Failure, UndoPlan, UndoSubject};
 use tempfile::SpooledTempFile;
 
 use crate::error::Error;

@@ -4,11 +4,9 @@ use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{
-    UndoBatch, UndoCapacity, UndoEffect, UndoOptions, UndoReader, UndoStep, undo_permission_check,
-};
 use raftkv_protocol::{
     At, DiffPage, Difference, Failure, KeySpan, MAX_PAGE_CHANGES, Request, Revision, Revisions, UndoAction,
+    UndoBatch, UndoCapacity, UndoEffect, UndoOptions, UndoReader, UndoStep, undo_permission_check,
 };
 
 use super::plan::{Plan, unusable};

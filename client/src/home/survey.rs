@@ -4,8 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Address, ClusterId, Member, Status};
+use raftkv_protocol::{Address, ClusterId, Member, Reason, Status};
 use thiserror::Error;
 
 /// What is known about a configured endpoint.

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Display, Formatter, Write};
 
-use raftkv_protocol::internal::is_control;
+use raftkv_protocol::is_control;
 
 /// Formats a number with its noun, such as `1 key` or `2 keys`.
 #[must_use]

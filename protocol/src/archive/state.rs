@@ -16,8 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::Source;
 use crate::backup_file::{LONGEST_PART_BYTES, TOO_LONG, cut_off, expect_end, invalid};
 use crate::block::{BlockError, BlockFormat, HEADER_BYTES};
-use crate::internal::ArchivedLease;
-use crate::{ClusterVersion, LeaseId, Owner, Record, Revision};
+use crate::{ArchivedLease, ClusterVersion, LeaseId, Owner, Record, Revision};
 
 /// First bytes of a state file.
 pub const STATE_MAGIC: &[u8; 8] = b"raftkvST";

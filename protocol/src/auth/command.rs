@@ -6,8 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{LimitScope, Permission, RateLimit, Role};
-use crate::ClusterVersion;
-use crate::internal::Forgetting;
+use crate::{ClusterVersion, Forgetting};
 
 /// Lowest and highest cost of a bcrypt hash. A check at the highest takes seconds.
 const COSTS: std::ops::RangeInclusive<u8> = 4..=16;
@@ -180,7 +179,7 @@ pub enum AuthCommand {
     RenewKey(SigningKey),
     /// Sets whether the cluster has an archive, so that its nodes warn when no archiver reports.
     ExpectArchive(bool),
-    /// Drops idempotency keys with their stored answers, and returns [`Holdings::Forgotten`](crate::internal::Holdings::Forgotten).
+    /// Drops idempotency keys with their stored answers, and returns [`Holdings::Forgotten`](crate::Holdings::Forgotten).
     Forget(Forgetting),
 }
 

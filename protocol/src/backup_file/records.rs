@@ -152,7 +152,7 @@ mod tests {
 
     type Rows<'a> = &'a [(&'a [u8], &'a [u8])];
 
-    /// Flush metadata with revision 9.
+    /// Checkpoint with revision 9.
     const METADATA: (&[u8], &[u8]) = (&[3], &[1, 1, 1, 1, 9, 0]);
 
     fn part(position: Position, rows: Rows<'_>) -> Bytes {

@@ -1,5 +1,5 @@
 //! The rows of a backup that contain its keys and its revision. They are those of the server's LSM store, which
-//! describes them in `record.rs`, `values/` and `flush_metadata.rs`. All other rows are opaque here.
+//! describes them in `record.rs`, `values/` and `checkpoint.rs`. All other rows are opaque here.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ pub const VALUE_LISTS: u8 = 253;
 /// Key space of large values.
 pub const VALUES: u8 = 254;
 
-/// Key of the flush metadata.
+/// Key of the checkpoint.
 pub const METADATA_ROW: &[u8] = &[3];
 /// Key of the row with the number of the next large value.
 pub const PROGRESS_ROW: &[u8] = &[VALUE_LISTS, 0];
@@ -51,7 +51,7 @@ pub enum Row {
         /// The encoded record.
         record: Bytes,
     },
-    /// The encoded flush metadata.
+    /// The encoded checkpoint.
     Metadata(Bytes),
     /// A row that is no part of the state: a replaced value, or a description of large values.
     Unneeded,

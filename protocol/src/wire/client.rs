@@ -5,7 +5,7 @@
 //!                                             Write, WriteOnce               the encoded command
 //!                                             WriteBy, WriteFrom             the author, the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
-//!                                             History, Auth, Roster          the encoded arguments
+//!                                             History, Auth, Member table          the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
 //!                                             Members                        the list
 //!                                             Range                          remaining times to live, if requested
@@ -23,9 +23,10 @@ use crate::frame::begin_frame;
 use crate::{
     Answer, AuthAnswer, Author, BackupPiece, BackupRequest, CheckedCommand, ClusterId, Consistency, DiffPage,
     ErrorCode, Failure, GroupId, Header, HistoryEpoch, HistoryPage, HistoryRequest, LeaseId, LeaseQuery,
-    LeaseState, Limits, Member, NodeId, NodeInfo, Once, ProtocolError, RangePage, RangeRequest, ReadBasis,
-    Record, Request, RequestId, Response, Revision, RosterAnswer, SESSION_WINDOW, ScrubCommand, ScrubState,
-    Sender, SessionId, Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome, write_frame,
+    LeaseState, Limits, Member, MemberTableAnswer, NodeId, NodeInfo, Once, ProtocolError, RangePage,
+    RangeRequest, ReadBasis, Record, Request, RequestId, Response, Revision, SESSION_WINDOW, ScrubCommand,
+    ScrubState, Sender, SessionId, Status, TxnResult, WatchControl, WatchPart, WatchRequest, Welcome,
+    write_frame,
 };
 
 /// Group of every client frame today.
@@ -65,7 +66,7 @@ enum RequestKind {
     NodeInfo,
     RaiseClusterVersion,
     Auth,
-    Roster,
+    MemberTable,
     /// The lower bound of the keys follows.
     LeaseKeys {
         id: LeaseId,
@@ -137,7 +138,7 @@ enum Outcome<S, F, T, R, W> {
     Diff(Box<DiffPage>),
     NodeInfo(NodeInfo),
     Auth(Box<AuthAnswer>),
-    Roster(Box<RosterAnswer>),
+    MemberTable(Box<MemberTableAnswer>),
     /// The sums follow the page.
     Usage(R),
 }
@@ -237,9 +238,9 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             encoded = postcard::to_allocvec(auth).expect("plain data always encodes");
             (RequestKind::Auth, &encoded)
         }
-        Request::Roster(roster) => {
+        Request::MemberTable(roster) => {
             encoded = postcard::to_allocvec(roster).expect("plain data always encodes");
-            (RequestKind::Roster, &encoded)
+            (RequestKind::MemberTable, &encoded)
         }
         Request::Member(command) => {
             encoded = postcard::to_allocvec(command).expect("plain data always encodes");
@@ -354,9 +355,9 @@ fn request(kind: RequestKind, raw: Bytes, limits: &Limits) -> Result<Request, Fa
             limits.check_request(&raw)?;
             plain(&raw, "request about users").map(Request::Auth)
         }
-        RequestKind::Roster => {
+        RequestKind::MemberTable => {
             limits.check_request(&raw)?;
-            plain(&raw, "request about members").map(Request::Roster)
+            plain(&raw, "request about members").map(Request::MemberTable)
         }
         RequestKind::Member => plain(&raw, "membership change").map(Request::Member),
         RequestKind::WriteOnce(once) => command(Some(once), raw, limits).map(Request::Write),
@@ -520,7 +521,7 @@ fn outcome(response: &Response) -> BorrowedOutcome<'_> {
         Ok(Answer::Status(status)) => Outcome::Status(status),
         Ok(Answer::NodeInfo(info)) => Outcome::NodeInfo(info.clone()),
         Ok(Answer::Auth(answer)) => Outcome::Auth(answer.clone()),
-        Ok(Answer::Roster(answer)) => Outcome::Roster(answer.clone()),
+        Ok(Answer::MemberTable(answer)) => Outcome::MemberTable(answer.clone()),
         Ok(Answer::Members(_)) => Outcome::Members,
         Ok(Answer::Read { record, basis }) => Outcome::Read {
             basis: *basis,
@@ -639,7 +640,7 @@ fn answer(
         Outcome::History(page) => Ok(Answer::History(*page)),
         Outcome::Diff(page) => Ok(Answer::Diff(*page)),
         Outcome::Auth(answer) => Ok(Answer::Auth(answer)),
-        Outcome::Roster(answer) => Ok(Answer::Roster(answer)),
+        Outcome::MemberTable(answer) => Ok(Answer::MemberTable(answer)),
         Outcome::SessionDone => Ok(Answer::SessionDone),
         Outcome::Watch(part) => Ok(Answer::Watch(part)),
         Outcome::Scrub(state) => Ok(Answer::Scrub(state)),

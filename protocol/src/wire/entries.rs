@@ -39,8 +39,8 @@ pub(super) fn take_entries(frame: &Bytes, rest: &[u8]) -> Result<Vec<WireEntry>,
         return Err(EntriesError::PayloadsMissing { announced, available }.into());
     };
     let (mut headers, mut payloads) = rest.split_at(headers_length);
-    let most = (headers.len() / MIN_ENTRY_HEADER_BYTES).min(MAX_ENTRIES_AHEAD);
-    let mut entries = Vec::with_capacity(usize::try_from(count).map_or(most, |count| count.min(most)));
+    let max = (headers.len() / MIN_ENTRY_HEADER_BYTES).min(MAX_ENTRIES_AHEAD);
+    let mut entries = Vec::with_capacity(usize::try_from(count).map_or(max, |count| count.min(max)));
     for position in 0..count {
         let ((mut entry, payload_bytes), later) = take::<(WireEntry, u64)>("an entry's header", headers)?;
         let length = usize::try_from(payload_bytes).unwrap_or(usize::MAX);

@@ -78,7 +78,7 @@ fn the_messages_of_a_rejoin_keep_their_bytes() {
         http: None,
         peers: Vec::new(),
         heard: Vec::new(),
-        formed: None,
+        initialized: None,
     });
     let (answered, to, number) = (Some(9), NodeId(7), 9);
     let answer = |verdict| RejoinMessage::Answer { to, number, verdict };
@@ -95,7 +95,7 @@ fn the_messages_of_a_rejoin_keep_their_bytes() {
         (answer(RejoinVerdict::Stopped("s".into())), &[1, 7, 9, 2, 1, b's']),
         (answer(RejoinVerdict::IdentityUsed), &[1, 7, 9, 3]),
     ] {
-        let message = PeerMessage::Node(raftkv_protocol::internal::NodeMessage::Rejoin(message));
+        let message = PeerMessage::Node(raftkv_protocol::NodeMessage::Rejoin(message));
         let encoded = body(|out| encode_peer(out, &message));
         assert_eq!(encoded, [&[0, 4, 0], golden].concat());
         assert_eq!(decode_peer(encoded).unwrap(), message);
@@ -186,7 +186,7 @@ fn compactions_replays_and_changes_of_users_keep_their_bytes() {
             (bytes, ClusterVersion::V2)
         );
     }
-    let forget = AuthCommand::Forget(raftkv_protocol::internal::Forgetting::Beyond(9));
+    let forget = AuthCommand::Forget(raftkv_protocol::Forgetting::Beyond(9));
     for (command, bytes, version) in [
         (AuthCommand::ExpectArchive(true), &[17, 18, 1][..], 4),
         (forget, &[17, 19, 1, 9], 5),

@@ -4,16 +4,15 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
-use raftkv_protocol::internal::{NodeMessage, Promises, Restore};
 use raftkv_protocol::{
-    Address, Admission, Answer, BackupPiece, BackupRequest, Bootstrap, CheckedCommand, CheckedFiles,
-    ClusterId, Command, Condition, ConnectionContext, Consistency, DifferingMember, ErrorCode, Failure,
-    Force, FormedIn, GroupId, HandshakeReply, Header, Hello, HistoryEpoch, Introduction, JoinRequest,
-    JoinRequestPath, LeaderHint, Limits, MAX_TTL_MS, Member, MemberCommand, MembershipMessage,
-    MembershipStatus, MembershipStatusReply, NodeId, NodeName, PeerMessage, Presence, Promotion, RaftBody,
-    RaftMessage, ReadBasis, Record, Rejection, RejectionCode, RejoinMessage, Request, Response, Revision,
-    RoleName, RoomReport, ScrubCommand, ScrubPass, ScrubState, SnapshotProgress, Speaker, Status, Welcome,
-    WireEntry, WireEntryId,
+    Address, Admission, Announcement, Answer, BackupPiece, BackupRequest, Bootstrap, CheckedCommand,
+    CheckedFiles, ClusterId, Command, Condition, ConnectionContext, Consistency, DifferingMember, ErrorCode,
+    Failure, Force, FreeSpaceReport, GroupId, HandshakeReply, Header, Hello, HistoryEpoch, Introduction,
+    JoinRequest, JoinRequestPath, KnownCluster, LeaderHint, Limits, MAX_TTL_MS, Member, MemberCommand,
+    MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, NodeMessage, NodeName, PeerMessage,
+    Promises, Promotion, RaftBody, RaftMessage, ReadBasis, Record, Rejection, RejectionCode, RejoinMessage,
+    Request, Response, Restore, Revision, RoleName, ScrubCommand, ScrubPass, ScrubState, SnapshotProgress,
+    Speaker, Status, Welcome, WireEntry, WireEntryId,
 };
 
 /// Context of the connection that the responses belong to.
@@ -447,8 +446,8 @@ fn raft() -> impl Strategy<Value = PeerMessage> {
 }
 
 fn introduction() -> impl Strategy<Value = Introduction> {
-    let formed =
-        (cluster(), vec(member(), 0..4)).prop_map(|(cluster, members)| FormedIn { cluster, members });
+    let initialized =
+        (cluster(), vec(member(), 0..4)).prop_map(|(cluster, members)| KnownCluster { cluster, members });
     let peers = vec((name(), address()), 0..4);
     (
         name(),
@@ -457,17 +456,17 @@ fn introduction() -> impl Strategy<Value = Introduction> {
         option::of(address()),
         peers,
         vec(node(), 0..4),
-        option::of(formed),
+        option::of(initialized),
     )
         .prop_map(
-            |(name, identity, address, http, peers, heard, formed)| Introduction {
+            |(name, identity, address, http, peers, heard, initialized)| Introduction {
                 name,
                 identity,
                 address,
                 http,
                 peers,
                 heard,
-                formed,
+                initialized,
             },
         )
 }
@@ -548,12 +547,12 @@ pub(crate) fn node_message() -> impl Strategy<Value = PeerMessage> {
             term,
             log_time_us
         }),
-        presence().prop_map(|presence| NodeMessage::Copy(Box::new(presence))),
+        announcement().prop_map(|announcement| NodeMessage::Copy(Box::new(announcement))),
     ]
     .prop_map(PeerMessage::Node)
 }
 
-fn presence() -> impl Strategy<Value = Presence> {
+fn announcement() -> impl Strategy<Value = Announcement> {
     let process = (
         cluster(),
         node(),
@@ -563,7 +562,7 @@ fn presence() -> impl Strategy<Value = Presence> {
         number(),
     );
     (process, option::of(any::<u32>())).prop_map(
-        |((cluster, identity, name, address, http, incarnation), lease_drift_ppm)| Presence {
+        |((cluster, identity, name, address, http, incarnation), lease_drift_ppm)| Announcement {
             cluster,
             identity,
             name,
@@ -596,9 +595,9 @@ fn membership_message() -> impl Strategy<Value = MembershipMessage> {
                 configuration,
             })
         }),
-        presence().prop_map(MembershipMessage::Present),
+        announcement().prop_map(MembershipMessage::Announce),
         (cluster(), node(), any::<bool>()).prop_map(|(cluster, identity, is_low)| {
-            MembershipMessage::Room(RoomReport {
+            MembershipMessage::FreeSpace(FreeSpaceReport {
                 cluster,
                 identity,
                 is_low,

@@ -1,10 +1,10 @@
 //! Golden bytes of the reports and questions between nodes.
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{FoundRows, NodeMessage, Pieces, Restore, WantedRows};
 use raftkv_protocol::{
-    ClusterId, FormedIn, HISTORY_CUTS, Introduction, KeySpan, Member, NodeId, PeerMessage, RejoinMessage,
-    RejoinVerdict, Revision, decode_peer, encode_peer,
+    ClusterId, FoundRows, HISTORY_CUTS, Introduction, KeySpan, KnownCluster, Member, NodeId, NodeMessage,
+    PeerMessage, Pieces, RejoinMessage, RejoinVerdict, Restore, Revision, WantedRows, decode_peer,
+    encode_peer,
 };
 
 use crate::body;
@@ -34,7 +34,7 @@ fn introduction(members: Vec<Member>) -> Introduction {
         http: None,
         peers: Vec::new(),
         heard: Vec::new(),
-        formed: Some(FormedIn {
+        initialized: Some(KnownCluster {
             cluster: ClusterId(5),
             members,
         }),
@@ -101,7 +101,7 @@ fn pieces<T>(rows: T) -> Box<Pieces<T>> {
 
 #[test]
 fn pieces_keep_their_bytes() {
-    let flush = raftkv_protocol::internal::Flush {
+    let flush = raftkv_protocol::Flush {
         index: 3,
         digests: vec![None, Some(4)],
     };
@@ -135,10 +135,8 @@ fn pieces_keep_their_bytes() {
 
 #[test]
 fn a_statement_keeps_its_bytes() {
-    use raftkv_protocol::internal::{
-        Account, Condition, Decisions, FenceCause, Occasion, Residence, Statement,
-    };
-    let presence = raftkv_protocol::Presence {
+    use raftkv_protocol::{Account, Decisions, FenceCause, NodeReport, Occasion, Residence, VotingState};
+    let announcement = raftkv_protocol::Announcement {
         cluster: ClusterId(5),
         identity: NodeId(7),
         name: "n".into(),
@@ -150,7 +148,7 @@ fn a_statement_keeps_its_bytes() {
     let account = Account {
         cluster: ClusterId(5),
         last: (2, 3),
-        condition: Condition::Fenced(FenceCause::Outdated),
+        condition: VotingState::Fenced(FenceCause::Outdated),
         residence: Some(Residence {
             entry: (2, 1),
             address: "b".into(),
@@ -167,13 +165,13 @@ fn a_statement_keeps_its_bytes() {
         addresses: ["d".into()].into(),
         third_padding: Some((ClusterId(6), 9)),
     };
-    let occasion = Occasion::Announces(presence);
-    let statement = Box::new(Statement {
+    let occasion = Occasion::Announces(announcement);
+    let node_report = Box::new(NodeReport {
         occasion,
         account,
         padding: false,
     });
-    let message = NodeMessage::Statement(statement);
+    let message = NodeMessage::NodeReport(node_report);
     let encoded = sent(&message);
     assert_eq!(encoded[2], 11);
     assert!(
@@ -205,8 +203,8 @@ fn a_report_of_settings_keeps_its_bytes() {
 
 #[test]
 fn a_cut_of_the_history_keeps_its_bytes() {
-    use raftkv_protocol::internal::HistoryCut;
-    use raftkv_protocol::internal::HistoryLimit::{Events, LowDisk, Revisions, Size, Volume};
+    use raftkv_protocol::HistoryCut;
+    use raftkv_protocol::HistoryLimit::{Events, LowDisk, Revisions, Size, Volume};
     for (limit, number) in [Size, Events, Revisions, Volume, LowDisk].into_iter().zip(0..) {
         let (identity, oldest, log_time_us) = (NodeId(7), raftkv_protocol::Revision(8), 9);
         let cut = HistoryCut {

@@ -1,8 +1,7 @@
 //! The messages by which released nodes and clients recognise a reason. A test that fails here shows a break of the
 //! wire format.
 
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{BACKLOG, ClusterVersion, ErrorCode, Failure, LimitScope, RateLimit, Revision};
+use raftkv_protocol::{BACKLOG, ClusterVersion, ErrorCode, Failure, LimitScope, RateLimit, Reason, Revision};
 
 const DAMAGED: &str =
     "the data of this node is damaged, so it serves no requests until it is repaired; use another node";

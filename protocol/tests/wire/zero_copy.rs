@@ -27,7 +27,7 @@ proptest! {
             Request::Status
             | Request::Member(_)
             | Request::Scrub(_) | Request::NodeInfo | Request::RaiseClusterVersion
-            | Request::Backup(_) | Request::Auth(_) | Request::Roster(_)
+            | Request::Backup(_) | Request::Auth(_) | Request::MemberTable(_)
             | Request::Range(_) | Request::History(_)
             | Request::Lease(_)
             | Request::LeaseKeys { .. }

@@ -42,7 +42,7 @@ mod stream;
 pub mod text;
 pub mod token;
 
-/// Items that only the crates of raftkv use. This module is unstable: any release can change its interface.
+/// Items that only the crates of raftkv use.
 pub mod internal {
     #[cfg(feature = "mint")]
     pub use crate::mint::list::RevocationList;

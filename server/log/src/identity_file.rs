@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, SmallFile, SmallFileError};
 
+/// The name and the framing of the file.
 pub const FILE: SmallFile = SmallFile {
     name: "identity",
     temporary_name: "identity.new",
@@ -36,10 +37,13 @@ const HAS_HAD_LOG: u16 = 1 << 15;
 /// Fields of the file; its text is the node's name.
 #[derive(Serialize, Deserialize)]
 pub struct Fields {
+    /// The cluster version that a build must know to open the directory.
     #[serde(with = "postcard::fixint::le")]
     pub version: u16,
+    /// The length of the name. Its highest bit says that this identity has had a log.
     #[serde(with = "postcard::fixint::le")]
     pub name_bytes: u16,
+    /// The identity of the node.
     #[serde(with = "postcard::fixint::le")]
     pub identity: u64,
 }

@@ -20,7 +20,7 @@ pub struct Config {
     pub election_timeout: Duration,
     /// Lower limit for the election time-out of every voter. Leases are computed from it, so that they are
     /// safe even if the time-outs are not equal.
-    pub least_election_timeout: Duration,
+    pub min_election_timeout: Duration,
     /// Time for which a new commit index waits for further entries to carry it, if entries arrive less than twice
     /// this time apart. A read waits as long for the quickest voters, before the leader asks the others.
     pub commit_notice_delay: Duration,
@@ -56,7 +56,7 @@ impl Default for Config {
         Config {
             heartbeat_interval: Duration::from_millis(50),
             election_timeout: Duration::from_millis(300),
-            least_election_timeout: Duration::from_millis(300),
+            min_election_timeout: Duration::from_millis(300),
             commit_notice_delay: Duration::from_millis(2),
             reset_campaign_jitter: Duration::from_millis(20),
             max_append_entries: 4096,
@@ -82,7 +82,7 @@ impl Config {
     /// into a lease, and four into the configured time-out.
     #[must_use]
     pub fn rest_interval(&self) -> Duration {
-        let longest = (self.least_election_timeout / 3).min(self.election_timeout / 4);
+        let longest = (self.min_election_timeout / 3).min(self.election_timeout / 4);
         longest.clamp(self.heartbeat_interval, self.heartbeat_interval * 2)
     }
 
@@ -94,7 +94,7 @@ impl Config {
         let settings = [
             ("heartbeat_interval", self.heartbeat_interval.is_zero()),
             ("election_timeout", self.election_timeout.is_zero()),
-            ("least_election_timeout", self.least_election_timeout.is_zero()),
+            ("least_election_timeout", self.min_election_timeout.is_zero()),
             ("commit_notice_delay", self.commit_notice_delay.is_zero()),
             ("reset_campaign_jitter", self.reset_campaign_jitter.is_zero()),
             ("max_append_entries", self.max_append_entries == 0),
@@ -110,17 +110,17 @@ impl Config {
             return Err(ConfigError::Zero { setting });
         }
         if let LeaderLeases::On { max_clock_drift_ppm } = self.leader_leases
-            && !(1..=LeaderLeases::MOST_DRIFT_PPM).contains(&max_clock_drift_ppm)
+            && !(1..=LeaderLeases::MAX_DRIFT_PPM).contains(&max_clock_drift_ppm)
         {
             return Err(ConfigError::ClockDrift {
                 max_clock_drift_ppm,
-                most: LeaderLeases::MOST_DRIFT_PPM,
+                max: LeaderLeases::MAX_DRIFT_PPM,
             });
         }
-        if self.election_timeout < self.least_election_timeout {
-            return Err(ConfigError::BelowLeast {
+        if self.election_timeout < self.min_election_timeout {
+            return Err(ConfigError::BelowMin {
                 election: self.election_timeout,
-                least: self.least_election_timeout,
+                min: self.min_election_timeout,
             });
         }
         if self.election_timeout < self.heartbeat_interval * 3 {
@@ -144,22 +144,22 @@ pub enum ConfigError {
     },
     /// The limit of clock drift is outside of the allowed range: no clock is exact, and none drifts that
     /// much.
-    #[error("the bound on clock drift ({max_clock_drift_ppm} ppm) must be from 1 to {most}")]
+    #[error("the bound on clock drift ({max_clock_drift_ppm} ppm) must be from 1 to {max}")]
     ClockDrift {
         /// The configured limit.
         max_clock_drift_ppm: u32,
         /// Maximum value.
-        most: u32,
+        max: u32,
     },
     /// Leases are computed from the least election time-out, and would not be safe.
     #[error(
-        "the election time-out ({election:?}) must be at least {least:?}, the minimum that leader leases assume"
+        "the election time-out ({election:?}) must be at least {min:?}, the minimum that leader leases assume"
     )]
-    BelowLeast {
+    BelowMin {
         /// The configured election time-out.
         election: Duration,
         /// Lower limit for all voters.
-        least: Duration,
+        min: Duration,
     },
     /// A follower would time out between two heartbeats.
     #[error(

@@ -38,7 +38,7 @@ pub enum LeaderLeases {
 
 impl LeaderLeases {
     /// Maximum configurable drift. A clock that drifts more is broken.
-    pub(crate) const MOST_DRIFT_PPM: u32 = 200_000;
+    pub(crate) const MAX_DRIFT_PPM: u32 = 200_000;
 
     /// Duration of a lease on the leader's clock. The voter's clock may be fast and the leader's slow, so the
     /// drift counts twice. A twentieth is subtracted to allow for callers that read their clock late.

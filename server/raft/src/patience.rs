@@ -16,7 +16,7 @@ use crate::{NodeId, Time};
 const TIMES_THE_SILENCE: u32 = 3;
 
 /// Upper limit of the time-out, as a multiple of the configured one.
-const MOST_TIMEOUTS: u32 = 4;
+const MAX_TIMEOUTS: u32 = 4;
 
 /// Number of configured time-outs from which a silence is an outage, not a delay.
 const OUTAGE_TIMEOUTS: u32 = 2;
@@ -37,7 +37,7 @@ struct Contact {
 #[derive(Debug)]
 pub(crate) struct Patience {
     /// The configured time-out.
-    least: Duration,
+    min: Duration,
     /// End and length of the recent delays, oldest first. They do not overlap, which limits their number.
     delays: VecDeque<(Time, Duration)>,
     /// Length that several silences have reached, as of `noted`.
@@ -49,9 +49,9 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
-    pub(crate) fn new(least: Duration) -> Patience {
+    pub(crate) fn new(min: Duration) -> Patience {
         Patience {
-            least,
+            min,
             delays: VecDeque::new(),
             recurring: Duration::ZERO,
             noted: Time(0),
@@ -62,7 +62,7 @@ impl Patience {
 
     /// Election time-out at `now`.
     pub(crate) fn timeout(&self, now: Time) -> Duration {
-        (self.recurring_at(now) * TIMES_THE_SILENCE).clamp(self.least, self.least * MOST_TIMEOUTS)
+        (self.recurring_at(now) * TIMES_THE_SILENCE).clamp(self.min, self.min * MAX_TIMEOUTS)
     }
 
     fn recurring_at(&self, now: Time) -> Duration {
@@ -75,7 +75,7 @@ impl Patience {
 
     /// Notes that a live node was silent for this time.
     pub(crate) fn silence_ended(&mut self, silence: Duration, now: Time) {
-        let is_delay = silence * TIMES_THE_SILENCE > self.least && silence < self.least * OUTAGE_TIMEOUTS;
+        let is_delay = silence * TIMES_THE_SILENCE > self.min && silence < self.min * OUTAGE_TIMEOUTS;
         // A leader observes one interruption as a silence of each follower.
         let overlaps = |(end, _): &(Time, Duration)| now.since(*end) < silence / 2;
         if !is_delay || self.delays.back().is_some_and(overlaps) {
@@ -130,7 +130,7 @@ impl Patience {
 mod tests {
     use super::*;
 
-    const LEAST: Duration = Duration::from_millis(300);
+    const MIN: Duration = Duration::from_millis(300);
 
     fn at(millis: u64) -> Time {
         Time(millis * 1000)
@@ -142,7 +142,7 @@ mod tests {
 
     /// The state after messages of the leader 1 at these times.
     fn after_messages(millis: &[u64]) -> Patience {
-        let mut patience = Patience::new(LEAST);
+        let mut patience = Patience::new(MIN);
         for millis in millis {
             patience.heard_leader(NodeId(1), at(*millis));
         }
@@ -162,7 +162,7 @@ mod tests {
     #[test]
     fn outages_and_rare_delays_do_not_count() {
         assert_eq!(timeout_ms(&after_messages(&[0, 600, 2_000, 9_000]), 9_000), 300);
-        let mut patience = Patience::new(LEAST);
+        let mut patience = Patience::new(MIN);
         for millis in [1_000, 16_000, 31_000, 46_000] {
             patience.silence_ended(Duration::from_millis(500), at(millis));
         }
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn simultaneous_silences_count_once() {
-        let mut patience = Patience::new(LEAST);
+        let mut patience = Patience::new(MIN);
         for millis in 1_000..1_004 {
             patience.silence_ended(Duration::from_millis(500), at(millis));
         }

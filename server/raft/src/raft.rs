@@ -271,7 +271,7 @@ impl Raft {
         // start (R71).
         let mut delay = heartbeat * 2;
         if shared.config.leader_leases.are_on() {
-            delay += shared.config.least_election_timeout;
+            delay += shared.config.min_election_timeout;
         }
         // All nodes see each other at about the same time. They take turns, so that their votes do not split.
         for _ in shared.configuration().voters.range(..shared.id) {

@@ -58,7 +58,7 @@ pub(crate) struct Shared {
     /// Whether the caller lets this node lead; see [`crate::internal::set_may_lead`].
     pub(crate) may_lead: bool,
     /// A campaign leaves out the terms below this one (R109).
-    pub(crate) least_campaign_term: Term,
+    pub(crate) min_campaign_term: Term,
     /// Whether a leader has shown that this node has lost acknowledged entries (R99).
     pub(crate) is_behind: bool,
     /// The leader of this term that this node ignores, because it has another history (R19).
@@ -111,7 +111,7 @@ impl Shared {
             timer_started: Time(0),
             is_starting: true,
             may_lead: true,
-            least_campaign_term: Term(0),
+            min_campaign_term: Term(0),
             is_behind: false,
             rejected_leader: None,
             leader_contact: None,
@@ -310,7 +310,7 @@ impl Shared {
     /// have been heard just before a restart (R71). Leases rely on this.
     pub(crate) fn promise_lease(&mut self, now: Time) {
         if self.config.leader_leases.are_on() {
-            self.promised_until = now.after(self.config.least_election_timeout);
+            self.promised_until = now.after(self.config.min_election_timeout);
         }
     }
 
@@ -330,10 +330,10 @@ impl Shared {
 
     /// Restarts the election timer with a new random time-out (R6, R7).
     pub(crate) fn restart_election_timer(&mut self, now: Time) {
-        let least = self.election_timeout(now);
+        let min = self.election_timeout(now);
         let spread = self.random_below(self.config.election_spread());
         self.timer_started = now;
-        self.election_deadline = now.after(least).after(spread);
+        self.election_deadline = now.after(min).after(spread);
     }
 
     /// Holds the election timer for the time in which this node did not run. Its start moves too: otherwise a pause during

@@ -67,8 +67,8 @@ impl Raft {
 
     /// Lets campaigns leave out the terms below `term`. A node that starts from an older copy has forgotten its later
     /// terms, and no election may use one of them again (R109).
-    pub fn set_least_campaign_term(&mut self, term: Term) {
-        self.shared.least_campaign_term = term;
+    pub fn set_min_campaign_term(&mut self, term: Term) {
+        self.shared.min_campaign_term = term;
     }
 
     /// The first entry that this node has appended as the present leader.

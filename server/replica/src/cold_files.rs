@@ -8,11 +8,11 @@
 
 use std::ops::ControlFlow;
 
-use crate::disk::Disk;
-use crate::log::{LogDamage, LogReader};
-use crate::store::base::Base;
-use crate::store::history::History;
-use crate::store::{MemtableNumber, StoreError};
+use raftkv_log::disk::Disk;
+use raftkv_log::{LogDamage, LogReader};
+use raftkv_store::base::Base;
+use raftkv_store::history::History;
+use raftkv_store::{MemtableNumber, StoreError};
 
 /// Result of the verification of all files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,9 @@ pub struct FilesChecked {
     pub damage: Vec<String>,
 }
 
-/// Reads the next cold files and checks them. It also locates the damage of the log, whose description is the first one.
+/// Verifies all files, and locates the damage of the log, whose description is the first one. Calls `rest` with the number
+/// of bytes after each read, so that it can limit the rate or stop the verification. `None`: it was stopped. Files that
+/// are compacted, trimmed or overwritten meanwhile do not count as damaged.
 pub fn check_and_locate<D: Disk>(
     log: &LogReader<D>,
     base: &impl Base,

@@ -5,15 +5,14 @@ mod leases;
 mod new_ids;
 mod unlogged;
 
-use raftkv_protocol::internal::BACKUP_ROLE;
-use raftkv_protocol::internal::{Part, decode_inner, whole_prefixes};
+use raftkv_node::rights::{Need, keys_of};
 use raftkv_protocol::{
-    Author, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys, LeaseId,
-    LeaseQuery, Lifetime, Limits, Op, Owner, Previous, Request, SessionId, Shape, Test, decode_command,
+    Author, BACKUP_ROLE, CheckedCommand, Command, ErrorCode, Failure, Guard, HistorySubject, KeySpan, Keys,
+    LeaseId, LeaseQuery, Lifetime, Limits, Op, Owner, Part, Previous, Request, SessionId, Shape, Test,
+    decode_command, decode_inner, whole_prefixes,
 };
 
 use super::{Basis, Grants};
-use crate::rights::{Need, keys_of};
 pub(crate) use leases::{Admitted, LeaseCheck, Observer};
 
 /// Maximum number of granted prefixes that a refusal names.
@@ -71,7 +70,7 @@ impl Grants {
         }
         match &request {
             Request::Status | Request::NodeInfo | Request::WatchControl(_) => {}
-            Request::Roster(roster) if !roster.is_change() => {}
+            Request::MemberTable(roster) if !roster.is_change() => {}
             Request::Get { key, .. } => self.check(Right::Read, &Keys::One(key))?,
             Request::Range(range) => self.check(Right::Read, &keys_of(&range.span))?,
             Request::History(history) => match &history.subject {
@@ -88,7 +87,7 @@ impl Grants {
             // The status of a scrub reveals the number of keys, and names some of them.
             Request::Auth(_)
             | Request::Member(_)
-            | Request::Roster(_)
+            | Request::MemberTable(_)
             | Request::RaiseClusterVersion
             | Request::Scrub(_) => {
                 self.check_administrator()?;

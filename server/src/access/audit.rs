@@ -9,18 +9,18 @@ mod logins;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
+use raftkv_log::membership::Membership;
 use raftkv_protocol::{
     Answer, AuthAnswer, ErrorCode, Failure, MemberCommand, NodeName, RateLimit, Request, Response,
 };
+use raftkv_replica::Hop;
+use raftkv_store::client::Client;
 use tracing::{info, warn};
 
 use super::admission::Observer;
 use super::caller::Proof;
 use super::{Admitted, Caller, Login, Users};
-use crate::client::Client;
 use crate::logging::{BoundedLines, excerpt};
-use crate::membership::Membership;
-use crate::replica::Hop;
 use actions::Action;
 pub(super) use logins::KnownLogins;
 
@@ -112,7 +112,7 @@ impl MemberRequests {
                 | MemberCommand::Remove { name, .. }
                 | MemberCommand::Replace { name, .. },
             ) => Some(name.clone()),
-            Request::Roster(_) => None,
+            Request::MemberTable(_) => None,
             _ => return None,
         });
         self.pending().push(Arc::downgrade(&subject));
@@ -178,7 +178,7 @@ impl Entry {
     pub(super) fn answered(self, response: &Response) {
         let outcome = match &response.outcome {
             Ok(Answer::Auth(answer)) if matches!(**answer, AuthAnswer::Refused(_)) => return,
-            Ok(Answer::Roster(answer)) if answer.is_err() => return,
+            Ok(Answer::MemberTable(answer)) if answer.is_err() => return,
             Ok(_) => "done",
             Err(failure) if failure.code == ErrorCode::OutcomeUnknown => "unknown",
             Err(_) => return,

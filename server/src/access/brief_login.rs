@@ -7,11 +7,11 @@
 use std::time::Duration;
 
 use raftkv_protocol::Secret;
+use raftkv_store::AuthState;
 
 use super::login_expiry::now;
 use super::login_token::{Kind, LoginToken};
 use super::{LoginError, Users};
-use crate::store::AuthState;
 
 /// The tokens of a brief login.
 #[derive(Debug)]

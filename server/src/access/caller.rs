@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{AuthError, Failure, Guard, Password, RuleSource, Secret};
+use raftkv_store::AuthState;
+use raftkv_store::client::Client;
 use raftkv_tls::token::{Expiry, TokenHash};
 
 use super::login_token::LoginToken;
 use super::passwords::Attempt;
 use super::users::Applied;
 use super::{Access, Basis, Credentials, Grants, Login, LoginError, Users, audit, login_expiry};
-use crate::client::Client;
-use crate::store::AuthState;
 
 /// The facts of one connection, with the rules of its node.
 #[derive(Clone, Debug, Default)]

@@ -5,14 +5,13 @@
 mod revocations;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, io, thread};
 
+use raftkv_node::rights::Rights;
 use raftkv_protocol::{KeySpan, Owner};
 use raftkv_tls::FileStamp;
 use raftkv_tls::access_file::AccessList;
@@ -21,7 +20,6 @@ use tokio::sync::watch;
 
 use self::revocations::Revocations;
 use super::{Access, Grants, Problems, SharedLeases};
-use crate::rights::Rights;
 
 /// A file whose last line has no newline may be in the middle of being written, and a truncated line could grant
 /// more than the whole one. Such a file is used if it is the same after this pause.

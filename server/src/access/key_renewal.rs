@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_protocol::{AuthCommand, CheckedCommand, ClusterVersion, Guard, Request};
+use raftkv_store::Store;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::manage::signing_key;
 use super::{NodeAccess, Users};
-use crate::store::Store;
 
 /// Time after which a node repeats its proposal, and a login goes on without the new key.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! The rate limits as the threads of this node share them. [`raftkv_core::rate_limits`] has the rules.
+//! The rate limits as the threads of this node share them. [`raftkv_node::rate_limits`] has the rules.
 //!
 //! Each protocol takes a [`Meter`] from the login when a call begins. Without limits there is none.
 
@@ -7,17 +7,16 @@ mod stops;
 use std::sync::{Arc, PoisonError};
 use std::time::Instant;
 
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Answer, Failure, RateLimit, Request, Response};
+use raftkv_node::rate_limits::{Call, Counters, Demand, LimitSet, answer_bytes};
+use raftkv_node::rights::Needs;
+use raftkv_protocol::{Answer, Failure, RateLimit, Reason, Request, Response};
 use raftkv_raft::Time;
+use raftkv_store::StoredLimit;
+use raftkv_store::client::Client;
 
 use super::admission::Observer;
 use super::{Admitted, Users};
-use crate::client::Client;
 use crate::logging::{BoundedLines, excerpt};
-use crate::rate_limits::{Call, Counters, Demand, LimitSet, answer_bytes};
-use crate::rights::Needs;
-use crate::store::StoredLimit;
 use crate::sync::{Mutex, MutexGuard};
 pub(super) use stops::is_stop;
 

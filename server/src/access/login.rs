@@ -5,15 +5,15 @@ mod streams;
 
 use std::sync::Arc;
 
+use raftkv_node::rights::Rights;
 use raftkv_protocol::{Failure, Limits, Request, RuleSource};
+use raftkv_store::client::Client;
 use raftkv_tls::token::Expiry;
 use thiserror::Error;
 
 use super::caller::Proof;
 use super::limiter::{Limiter, Meter};
 use super::{AccessFile, Basis, Caller, Grants};
-use crate::client::Client;
-use crate::rights::Rights;
 
 /// The facts of one connection that identify its client. The default has no access rules.
 #[derive(Clone, Debug, Default)]

@@ -14,9 +14,9 @@ use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use raftkv_protocol::{LOGIN_TOKEN_PREFIX, Owner, Secret, SessionId};
+use raftkv_store::AuthState;
 
 use super::login_expiry::Stamp;
-use crate::store::AuthState;
 
 /// What a token is good for. An `end` is the time from which it is refused, in seconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,17 +4,16 @@ mod own_password;
 
 use std::time::SystemTime;
 
-use raftkv_protocol::internal::Holdings;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, AuthRequest, AuthStatus, CheckedCommand, ErrorCode, Failure,
-    Header, Identity, KeySpan, Limits, LoginMethod, MAX_PASSWORD_BYTES, Password, Permission, Request, Role,
-    RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
+    Header, Holdings, Identity, KeySpan, Limits, LoginMethod, MAX_PASSWORD_BYTES, Password, Permission,
+    Request, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
 };
+use raftkv_store::{AuthState, User};
 
 use super::caller::Proof;
 use super::users::pass_barrier;
 use super::{Admitted, Login, NodeAccess, audit};
-use crate::store::{AuthState, User};
 
 type Served = Result<(Header, AuthAnswer), Failure>;
 

@@ -26,7 +26,7 @@
 //! already. The users that a node has applied can be outdated, so each admitted request has a [`Guard`]. The state
 //! machine checks it before a write, and the event loop before it returns a read. A connection or stream
 //! follows the changes of the rules, and ends when it loses its login or a right that it needs. The decisions that
-//! depend on the cluster's state are in [`raftkv_core::rights`].
+//! depend on the cluster's state are in [`raftkv_node::rights`].
 
 mod admission;
 pub(crate) mod audit;
@@ -51,8 +51,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::whole_prefixes;
-use raftkv_protocol::{Guard, KeySpan, Owner};
+use raftkv_protocol::{Guard, KeySpan, Owner, whole_prefixes};
 use raftkv_tls::access_file::TokenHolder;
 use raftkv_tls::token::TokenHash;
 
@@ -69,7 +68,7 @@ pub(crate) use problems::Problems;
 use shared_leases::SharedLeases;
 pub(crate) use users::{NodeAccess, Users, barrier};
 
-use crate::rights::Rights;
+use raftkv_node::rights::Rights;
 
 /// Name of an anonymous client in messages.
 const ANONYMOUS: &str = "a client without a token or certificate";

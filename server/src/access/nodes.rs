@@ -4,12 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftkv_log::membership::Membership;
 use raftkv_protocol::{
     Address, JoinRequestPath, Member, MembershipMessage, NodeId, NodeName, PeerMessage, VersionMessage,
 };
 use raftkv_tls::{NodeUse, Signer, Subject};
-
-use crate::membership::Membership;
 
 /// Number of remembered certificates at which those of unknown addresses are forgotten.
 const MAX_PRESENTED: usize = 256;
@@ -185,8 +184,8 @@ impl KnownNodes {
             PeerMessage::Membership(MembershipMessage::JoinRequest(request)) => {
                 request.way == JoinRequestPath::Direct && sender.covers(&request.introduction.address.0)
             }
-            PeerMessage::Membership(MembershipMessage::Present(presence)) => {
-                self.removed.contains(&presence.identity) && sender.covers(&presence.address.0)
+            PeerMessage::Membership(MembershipMessage::Announce(announcement)) => {
+                self.removed.contains(&announcement.identity) && sender.covers(&announcement.address.0)
             }
             PeerMessage::Membership(MembershipMessage::Version(VersionMessage::NewNode {
                 identity, ..

@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::hmac;
 use raftkv_cli::password_doubt;
 use raftkv_protocol::{ErrorCode, Failure, MAX_PASSWORD_BYTES, Owner, PasswordHash, ROOT};
+use raftkv_store::client::{Client, ClientKey};
 use tokio::sync::OwnedMutexGuard;
 
 use super::throttle::{Guess, Limit, Throttle, network};
-use crate::client::{Client, ClientKey};
 use crate::permits::Permits;
 
 /// Cost of new hashes, which is etcd's default: about 60 ms.

@@ -4,10 +4,13 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use raftkv_node::rights::{Edition, Need, Rights};
 use raftkv_protocol::{
     ErrorCode, Failure, Guard, Header, LeaseId, LeaseQuery, Owner, RateLimit, Request, Response,
 };
 use raftkv_raft::{RoleName, Time};
+use raftkv_replica::Replica;
+use raftkv_store::{AuthState, LeaseCallers, Store, StoredLimit};
 use tokio::sync::watch;
 
 use super::audit::{self, KnownLogins, MemberRequests};
@@ -16,10 +19,7 @@ use super::limiter::{Limiter, is_stop};
 use super::login_expiry::LoginExpiry;
 use super::passwords::Passwords;
 use super::{ANONYMOUS, Admitted, Basis, Grants, Listing};
-use crate::internal::Replica;
 use crate::load::LoadMeter;
-use crate::rights::{Edition, Need, Rights};
-use crate::store::{AuthState, LeaseCallers, Store, StoredLimit};
 
 const USERS_UNKNOWN: &str = "this node does not know the users of its cluster yet; the request changed nothing, retry or use another node";
 

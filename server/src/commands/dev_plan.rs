@@ -4,9 +4,10 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
 use std::path::Path;
 
+use raftkv_log::is_segment;
+
 use crate::config::DevFlags;
 use crate::error::ServerError;
-use crate::log::is_segment;
 use crate::system;
 
 /// Number of nodes in a new local cluster.

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use raftkv_node::data_directory::origin;
 use raftkv_protocol::{Address, NodeName};
 
 use super::etcd_directory::{Directories, former_members, lock};
 use super::etcd_import::Others;
 use super::{ProgramError, etcd_member};
 use crate::config::{EtcdSettings, HostPort, InvalidEtcdSetting, NetworkSettings, refuse_shared_addresses};
-use crate::data_directory::origin;
 use crate::error::ServerError;
 use crate::startup::{self, ServerSettings, etcd_data};
 use crate::transport::PortTls;

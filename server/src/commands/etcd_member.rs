@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::select_ok;
+use raftkv_log::disk::RealDisk;
+use raftkv_node::data_directory::identity;
 use raftkv_protocol::{Address, MemberId, MemberList, NodeId, NodeName, address_in_url};
 
 use super::etcd_directory::lock;
 use crate::config::{HostPort, member_name};
-use crate::data_directory::identity;
-use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::startup::{ServerSettings, etcd_data};
 use crate::transport::{PortTls, Tls, survey};

@@ -11,9 +11,9 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use raftkv_protocol::internal::shell_word;
+use raftkv_log::disk::DataDirectoryError;
+use raftkv_protocol::shell_word;
 
-use crate::disk::DataDirectoryError;
 use crate::error::ServerError;
 use crate::logging::tell;
 

@@ -7,7 +7,7 @@
 //! 3. no file     the recovery is complete, and a server can start
 //! ```
 //! After a crash each step can be repeated: the progress file contains the stage, the id of the new cluster
-//! and the new identity. [`crate::recovery`] implements the steps.
+//! and the new identity. [`raftkv_node::recovery`] implements the steps.
 //!
 //! A damaged directory is refused, unless the operator has asked for a salvage. That takes the place of step 1
 //! (`recover/salvage.rs`).
@@ -19,25 +19,25 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use raftkv_log::disk::{Disk, RealDisk};
+use raftkv_log::membership::Membership;
+use raftkv_log::{LogConfig, is_segment};
+use raftkv_node::data_directory::identity::{self, IdentityError};
+use raftkv_node::data_directory::{fence, origin};
+use raftkv_node::recovery::{self, Moment, NewCluster, RecoveryError, StateFiles, Succession, Successor};
+use raftkv_node::startup::Purpose;
+use raftkv_node::startup::recovery_mark::{self, RecoveryMark, Stage};
 use raftkv_protocol::{ClusterId, NodeId, NodeName, Revision, SigningKey};
+use raftkv_store::MemtableNumber;
+use raftkv_store::base::{Base, LsmBase};
+use raftkv_store::history::History;
+use raftkv_store::snapshot::replace_login_key;
 
 use crate::config::RecoverFlags;
-use crate::data_directory::identity::IdentityError;
-use crate::data_directory::{fence, identity, origin};
-use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
-use crate::life::Purpose;
-use crate::life::recovery_mark::{self, RecoveryMark, Stage};
-use crate::log::{LogConfig, is_segment};
 use crate::logging::tell;
-use crate::membership::Membership;
-use crate::recovery::{self, Moment, NewCluster, RecoveryError, StateFiles, Succession, Successor};
 use crate::startup::storage::{self, Storage};
 use crate::startup::{StorageSettings, damage, etcd_data};
-use crate::store::MemtableNumber;
-use crate::store::base::{Base, LsmBase};
-use crate::store::history::History;
-use crate::store::snapshot::replace_login_key;
 use crate::workers::StoreFiles;
 
 /// Result of a recovery, for the operator.

@@ -2,7 +2,7 @@
 //! etcd.
 //!
 //! All files are created in the given directory itself, which may be a mount point. The progress file
-//! (`life/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
+//! (`node/startup/recovery_mark.rs`) prevents a server from starting with an incomplete directory after a crash; the
 //! next restore begins again.
 
 mod input;
@@ -13,27 +13,26 @@ use std::fs;
 use std::io::{self, BufRead};
 use std::path::{Path, PathBuf};
 
+use raftkv_log::disk::{LOCK_FILE, RealDisk};
+use raftkv_log::membership::MemberTable;
+use raftkv_node::data_directory::origin;
+use raftkv_node::recovery::{BegunAnew, NewCluster, Succession, Successor};
+use raftkv_node::startup::recovery_mark::{self, RecoveryMark, Stage};
+use raftkv_node::startup::{self, base_directory};
 use raftkv_protocol::archive::{STATE_MAGIC, StateReader};
-use raftkv_protocol::internal::shell_word;
-use raftkv_protocol::{ClusterId, Member, NodeId};
+use raftkv_protocol::{ClusterId, Member, NodeId, shell_word};
+use raftkv_store::base::LsmBase;
+use raftkv_store::history::History;
+use raftkv_store::snapshot::{BackupError, BackupFile, Receiver, load_state};
+use raftkv_store::{StoreNumber, make_current};
 
 use self::notice::Notice;
 use super::etcd_import::{BALLOT, FOUND, Source};
 use super::recover::{begin_cluster, print_kind, random, this_moment};
 use crate::config::{HostPort, RestoreFlags, default_data_dir};
-use crate::data_directory::origin;
-use crate::disk::{LOCK_FILE, RealDisk};
 use crate::error::ServerError;
-use crate::life::recovery_mark::{self, RecoveryMark, Stage};
-use crate::life::{self, base_directory};
 use crate::logging::tell;
-use crate::membership::Roster;
-use crate::recovery::{BegunAnew, NewCluster, Succession, Successor};
 use crate::startup::{StorageSettings, etcd_data, storage};
-use crate::store::base::LsmBase;
-use crate::store::history::History;
-use crate::store::snapshot::{BackupError, BackupFile, Receiver, load_state};
-use crate::store::{StoreNumber, make_current};
 
 /// Runs `server restore` and prints the result.
 ///
@@ -106,7 +105,10 @@ fn restore(
         let source = Source::open(file, database)?;
         // No cluster of raftkv precedes the data of etcd.
         let begun = create(&config, Succession::Independent, |new| {
-            Ok((source.load(new, (new.member(), &Roster::default()))?, Some(hash)))
+            Ok((
+                source.load(new, (new.member(), &MemberTable::default()))?,
+                Some(hash),
+            ))
         })?;
         return Ok((begun, true));
     }
@@ -245,7 +247,7 @@ fn begin(config: &StorageSettings, disk: &RealDisk) -> Result<RecoveryMark, Serv
 
 /// Removes the files of a restore, and no others.
 fn empty(config: &StorageSettings, disk: &RealDisk) -> Result<(), ServerError> {
-    life::remove_files(&storage::directory(config, disk))
+    startup::remove_files(&storage::directory(config, disk))
         .map_err(|fault| ServerError::of(&config.data_dir, fault))
 }
 

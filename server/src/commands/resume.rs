@@ -7,10 +7,10 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use raftkv_protocol::internal::FenceCause;
+use raftkv_log::disk::DataDirectoryError;
+use raftkv_node::data_directory::fence;
+use raftkv_protocol::FenceCause;
 
-use crate::data_directory::fence;
-use crate::disk::DataDirectoryError;
 use crate::error::ServerError;
 use crate::logging::tell;
 use crate::startup::etcd_data;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 /// Lower limit of [`Bounds::node_silence`]: it leaves time for three TCP retransmissions, after 0.2, 0.6 and
 /// 1.4 s.
-const LEAST_NODE_SILENCE: Duration = Duration::from_secs(2);
+const MIN_NODE_SILENCE: Duration = Duration::from_secs(2);
 
 /// Default limit of the connections of a port. The limit of open files is nearly always reached first.
-const MOST_CONNECTIONS: usize = 1_000_000;
+const MAX_CONNECTIONS: usize = 1_000_000;
 
-const MOST_LEADER_WAIT: Duration = Duration::from_millis(2_500);
+const MAX_LEADER_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Limits of connections, queues and waiting times. Every resource has a limit with a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,8 +60,8 @@ pub struct Bounds {
 impl Default for Bounds {
     fn default() -> Self {
         Bounds {
-            max_connections: MOST_CONNECTIONS,
-            max_http_connections: MOST_CONNECTIONS,
+            max_connections: MAX_CONNECTIONS,
+            max_http_connections: MAX_CONNECTIONS,
             max_probe_connections: 64,
             max_connection_requests: 4096,
             max_connection_unsent_bytes: 4 << 20,
@@ -74,7 +74,7 @@ impl Default for Bounds {
             handshake_timeout: Duration::from_secs(5),
             http_body_timeout: Duration::from_secs(30),
             request_timeout: Duration::from_secs(5),
-            node_silence: LEAST_NODE_SILENCE,
+            node_silence: MIN_NODE_SILENCE,
             leader_wait: Duration::from_secs(1),
             shutdown_timeout: Duration::from_secs(2),
         }
@@ -86,7 +86,7 @@ impl Bounds {
     pub(crate) fn new(request_timeout: Duration, election_timeout: Duration) -> Bounds {
         let mut bounds = Bounds {
             request_timeout,
-            node_silence: LEAST_NODE_SILENCE.max(election_timeout * 2),
+            node_silence: MIN_NODE_SILENCE.max(election_timeout * 2),
             leader_wait: leader_wait(election_timeout),
             ..Bounds::default()
         };
@@ -118,5 +118,5 @@ impl Bounds {
 /// Long enough for the usual election after a leader has failed silently, and shorter than the silence after
 /// which clients regard a server as dead.
 fn leader_wait(election_timeout: Duration) -> Duration {
-    (election_timeout * 5 / 2).clamp(Bounds::default().leader_wait, MOST_LEADER_WAIT)
+    (election_timeout * 5 / 2).clamp(Bounds::default().leader_wait, MAX_LEADER_WAIT)
 }

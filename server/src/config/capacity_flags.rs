@@ -6,7 +6,7 @@ use clap::Args;
 use clap::builder::RangedU64ValueParser;
 
 /// Upper limit of the default of `--threads`. More threads would only wait for the node thread.
-const MOST_DEFAULT_THREADS: usize = 16;
+const MAX_DEFAULT_THREADS: usize = 16;
 
 /// Numbers of threads and connections.
 #[derive(Clone, Copy, Debug, Args)]
@@ -38,7 +38,7 @@ pub(crate) fn available_cores() -> usize {
 
 /// One core is left to the node thread, on which all calls depend.
 fn default_threads(cores: usize) -> usize {
-    (cores - 1).clamp(1, MOST_DEFAULT_THREADS)
+    (cores - 1).clamp(1, MAX_DEFAULT_THREADS)
 }
 
 #[cfg(test)]

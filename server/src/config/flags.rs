@@ -12,8 +12,8 @@ use super::{
     Sources, StorageFlags, member_name, peers, time_unit,
 };
 
-const LEAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
-const MOST_HEARTBEATS_IN_A_TIMEOUT: u32 = 20;
+const MIN_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
+const MAX_HEARTBEATS_IN_A_TIMEOUT: u32 = 20;
 
 /// A strongly consistent, fault-tolerant key-value store.
 ///
@@ -158,7 +158,7 @@ impl Flags {
         let leases = |max_clock_drift_ppm| raft::LeaderLeases::On { max_clock_drift_ppm };
         raft::Config {
             // With a long election timeout, as chosen for slow networks, heartbeats are less frequent.
-            heartbeat_interval: LEAST_HEARTBEAT_INTERVAL.max(election_timeout / MOST_HEARTBEATS_IN_A_TIMEOUT),
+            heartbeat_interval: MIN_HEARTBEAT_INTERVAL.max(election_timeout / MAX_HEARTBEATS_IN_A_TIMEOUT),
             election_timeout,
             leader_leases: self
                 .leader_leases_max_drift_ppm

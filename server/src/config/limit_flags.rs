@@ -53,8 +53,8 @@ impl LimitFlags {
     }
 }
 
-fn up_to(most: usize) -> RangedU64ValueParser<usize> {
-    (1..=most as u64).into()
+fn up_to(max: usize) -> RangedU64ValueParser<usize> {
+    (1..=max as u64).into()
 }
 
 #[cfg(test)]

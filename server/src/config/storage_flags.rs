@@ -5,13 +5,13 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
+use raftkv_log::LogConfig;
+use raftkv_replica::{RetentionConfig, ScrubConfig};
+use raftkv_store::StoreConfig;
+use raftkv_store::base::BaseConfig;
+use raftkv_store::history::HistoryLimits;
 
 use super::{Switch, time_unit};
-use crate::log::LogConfig;
-use crate::replica::{RetentionConfig, ScrubConfig};
-use crate::store::StoreConfig;
-use crate::store::base::BaseConfig;
-use crate::store::history::HistoryLimits;
 
 /// Memory and disk space of a node.
 #[derive(Clone, Debug, Args)]

@@ -21,10 +21,10 @@ use super::requests::{RequestBody, Unread};
 use super::session::Session;
 use super::{Result, Service, errors, gzip};
 use crate::access::{Caller, Login};
-use crate::client::Client;
-use crate::internal::Patience;
 use crate::metrics::{MethodName, RequestKind};
 use crate::runtime::{MemoryBudget, Revocable, Transfer, when_woken, within};
+use raftkv_replica::Patience;
+use raftkv_store::client::Client;
 
 const API_VERSION: HeaderName = HeaderName::from_static("client-api-version");
 const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");

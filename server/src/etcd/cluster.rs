@@ -9,13 +9,13 @@ use raftkv_etcd::messages::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, Done, Empty, HashKvRequest,
     HashKvResponse, HashResponse, HealthCheckResponse, MoveLeaderRequest, ServingStatus, StatusResponse,
 };
+use raftkv_node::rights::Need;
 use raftkv_protocol::{self as native, At, KeySpan, MemberCommand, Request, RoleName};
 
 use super::range::Pages;
 use super::session::Session;
 use super::{CLUSTER_VERSION, Result, VERSION, errors, members, records};
 use crate::metrics::{RequestKind, Statistics};
-use crate::rights::Need;
 
 /// Interval at which a health watch checks the node.
 const HEALTH_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,12 +1,12 @@
 //! `Compact`.
 
 use raftkv_etcd::messages::{CompactionRequest, Done};
+use raftkv_node::rights::Need;
 use raftkv_protocol::{CheckedCommand, Command, Request, Revision};
 
 use super::session::Session;
 use super::{Result, errors, records};
 use crate::metrics::RequestKind;
-use crate::rights::Need;
 
 pub(super) async fn compact(session: &Session, request: CompactionRequest) -> Result<Done> {
     let service = &session.service;

@@ -2,8 +2,7 @@
 
 pub(super) use raftkv_etcd::COMPACTED;
 use raftkv_etcd::{Code, Status};
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Answer, ErrorCode, Failure};
+use raftkv_protocol::{Answer, ErrorCode, Failure, Reason};
 
 macro_rules! errors {
     ($($name:ident: $code:ident $text:literal;)*) => {

@@ -21,7 +21,7 @@ const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 const GZIP: HeaderValue = HeaderValue::from_static("gzip");
 
 /// Size below which a response is sent as it is.
-const LEAST_BYTES: usize = 1 << 10;
+const MIN_BYTES: usize = 1 << 10;
 
 /// Size that is compressed before other calls get their turn.
 const STEP_BYTES: usize = 64 << 10;
@@ -75,7 +75,7 @@ pub(super) fn compress(mut response: Response, memory: MemoryBudget, client: Tra
         let frames = BodyStream::new(body).and_then(move |frame| {
             let (held, client) = (memory.response(), client.clone());
             async move {
-                let Some(data) = frame.data_ref().filter(|data| data.len() >= LEAST_BYTES) else {
+                let Some(data) = frame.data_ref().filter(|data| data.len() >= MIN_BYTES) else {
                     return Ok(frame);
                 };
                 let data = compress_messages(data.clone()).await.map_err(axum::Error::new)?;
@@ -89,7 +89,7 @@ pub(super) fn compress(mut response: Response, memory: MemoryBudget, client: Tra
 async fn compress_messages(mut data: Bytes) -> io::Result<Bytes> {
     let mut out = bytes::BytesMut::new();
     while let Some(mut payload) = Frames::take_first(&mut data) {
-        if payload.bytes.len() >= LEAST_BYTES {
+        if payload.bytes.len() >= MIN_BYTES {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
             for step in payload.bytes.chunks(STEP_BYTES) {
                 encoder.write_all(step)?;

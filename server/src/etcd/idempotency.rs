@@ -10,8 +10,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use raftkv_etcd::messages::Empty;
-use raftkv_protocol::internal::{KeyTerms, MAX_KEY_SECONDS};
-use raftkv_protocol::{CheckedCommand, Command, Failure, Limits, MAX_IDEMPOTENCY_KEY_BYTES};
+use raftkv_protocol::{
+    CheckedCommand, Command, Failure, KeyTerms, Limits, MAX_IDEMPOTENCY_KEY_BYTES, MAX_KEY_SECONDS,
+};
 
 use super::Result;
 use super::session::Session;

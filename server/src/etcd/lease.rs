@@ -7,10 +7,10 @@ use raftkv_etcd::messages::{
     Done, Empty, Lease, LeaseGrantRequest, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use raftkv_protocol::internal::{Holdings, HoldingsQuestion};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, LeaseId, LeaseQuery,
-    LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS, Owner, Request, key_after,
+    Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, Header, Holdings,
+    HoldingsQuestion, LeaseId, LeaseQuery, LeaseState, MAX_PAGE_LEASES, MAX_TTL_MS, Owner, Request,
+    key_after,
 };
 
 pub(super) use self::keep_alive::keep_alive;
@@ -172,7 +172,7 @@ pub(super) async fn list(session: &Session, _: Empty) -> Result<LeaseLeasesRespo
     // A user may list the leases also with less than all keys, if that includes the keys of the leases.
     let reads_all = session
         .login
-        .permits(&crate::rights::Need::Read(raftkv_protocol::KeySpan::all()));
+        .permits(&raftkv_node::rights::Need::Read(raftkv_protocol::KeySpan::all()));
     let is_partial = !reads_all && session.has_users() && session.login.name().is_some();
     if !is_partial {
         session.admit(Request::Lease(LeaseQuery::After(LeaseId(0))))?;

@@ -6,8 +6,8 @@ use raftkv_etcd::messages::{
 };
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
-    Address, Answer, Header, ListedMember, MemberId, MemberList, Promotion, Request, Reservation,
-    RosterChange, RosterError, RosterRequest, are_peer_urls,
+    Address, Answer, Header, ListedMember, MemberId, MemberList, MemberTableChange, MemberTableError,
+    MemberTableRequest, Promotion, Request, Reservation, are_peer_urls,
 };
 
 use super::session::{Service, Session};
@@ -33,7 +33,8 @@ pub(super) async fn add(session: &Session, request: MemberAddRequest) -> Result<
     let id = getrandom::u64().map_err(|error| errors::own(Code::Internal, &error.to_string()))?;
     let reservation = Reservation::new(MemberId(id), checked(request.peer_urls)?, promotion);
     let member = Some(unstarted(&reservation));
-    let MemberListResponse { header, members } = change(session, RosterChange::Reserve(reservation)).await?;
+    let MemberListResponse { header, members } =
+        change(session, MemberTableChange::Reserve(reservation)).await?;
     Ok(MemberAddResponse {
         header,
         member,
@@ -42,32 +43,36 @@ pub(super) async fn add(session: &Session, request: MemberAddRequest) -> Result<
 }
 
 pub(super) async fn promote(session: &Session, request: MemberRequest) -> Result<MemberListResponse> {
-    change(session, RosterChange::Promote(MemberId(request.id))).await
+    change(session, MemberTableChange::Promote(MemberId(request.id))).await
 }
 
 pub(super) async fn remove(session: &Session, request: MemberRequest) -> Result<MemberListResponse> {
-    change(session, RosterChange::Remove(MemberId(request.id))).await
+    change(session, MemberTableChange::Remove(MemberId(request.id))).await
 }
 
 pub(super) async fn update(session: &Session, request: MemberUpdateRequest) -> Result<MemberListResponse> {
     let (id, peer_urls) = (MemberId(request.id), checked(request.peer_urls)?);
-    change(session, RosterChange::Update { id, peer_urls }).await
+    change(session, MemberTableChange::Update { id, peer_urls }).await
 }
 
 /// The members and reservations that this node knows.
 pub(super) async fn known(service: &Service) -> Result<(Header, MemberList)> {
-    listed(service.ask(Request::Roster(RosterRequest::List.into())).await?)
+    listed(
+        service
+            .ask(Request::MemberTable(MemberTableRequest::List.into()))
+            .await?,
+    )
 }
 
 fn checked(peer_urls: Vec<String>) -> Result<Vec<String>> {
     match are_peer_urls(&peer_urls) {
         true => Ok(peer_urls),
-        false => Err(refusal(RosterError::BadUrls)),
+        false => Err(refusal(MemberTableError::BadUrls)),
     }
 }
 
-async fn change(session: &Session, change: RosterChange) -> Result<MemberListResponse> {
-    let request = Request::Roster(RosterRequest::Change(change.clone()).into());
+async fn change(session: &Session, change: MemberTableChange) -> Result<MemberListResponse> {
+    let request = Request::MemberTable(MemberTableRequest::Change(change.clone()).into());
     let (header, list) = listed(session.ask(request).await?)?;
     tracing::info!(?change, "a client of the etcd API changed the members");
     // Tools list the members next, and some do not ask for a linearizable list. The change is complete in any case.
@@ -80,25 +85,27 @@ async fn change(session: &Session, change: RosterChange) -> Result<MemberListRes
 
 fn listed((header, answer): (Header, Answer)) -> Result<(Header, MemberList)> {
     match answer {
-        Answer::Roster(outcome) => Ok((header, outcome.map_err(refusal)?)),
+        Answer::MemberTable(outcome) => Ok((header, outcome.map_err(refusal)?)),
         other => Err(errors::unexpected(&other)),
     }
 }
 
-fn refusal(error: RosterError) -> Status {
+fn refusal(error: MemberTableError) -> Status {
     let (code, text) = match error {
-        RosterError::BadUrls => (Code::InvalidArgument, "given member URLs are invalid"),
-        RosterError::NotFound => (Code::NotFound, "member not found"),
-        RosterError::NoLiveMajority => (Code::Unavailable, "unhealthy cluster"),
-        RosterError::UrlExists => (Code::FailedPrecondition, "Peer URLs already exists"),
-        RosterError::IdExists => (Code::FailedPrecondition, "member ID already exist"),
-        RosterError::TooManyReservations => (Code::FailedPrecondition, "too many learner members in cluster"),
-        RosterError::NotLearner => (Code::FailedPrecondition, "can only promote a learner member"),
-        RosterError::NotCaughtUp => (
+        MemberTableError::BadUrls => (Code::InvalidArgument, "given member URLs are invalid"),
+        MemberTableError::NotFound => (Code::NotFound, "member not found"),
+        MemberTableError::NoLiveMajority => (Code::Unavailable, "unhealthy cluster"),
+        MemberTableError::UrlExists => (Code::FailedPrecondition, "Peer URLs already exists"),
+        MemberTableError::IdExists => (Code::FailedPrecondition, "member ID already exist"),
+        MemberTableError::TooManyReservations => {
+            (Code::FailedPrecondition, "too many learner members in cluster")
+        }
+        MemberTableError::NotLearner => (Code::FailedPrecondition, "can only promote a learner member"),
+        MemberTableError::NotCaughtUp => (
             Code::FailedPrecondition,
             "can only promote a learner member which is in sync with leader",
         ),
-        RosterError::OnlyVoter => (
+        MemberTableError::OnlyVoter => (
             Code::FailedPrecondition,
             "re-configuration failed due to not enough started members",
         ),

@@ -8,6 +8,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use hyper::body::Incoming;
 use raftkv_etcd::{CONTENT_TYPE, Code, Status};
 use raftkv_protocol::ErrorCode;
+use raftkv_replica::{Gate, Outage};
 
 use super::call::{Call, log_in, memory_of, without_valid_token};
 use super::pages::{Page, no_version_2};
@@ -18,7 +19,6 @@ use super::{
     range, snapshot, txn, watch, websocket,
 };
 use crate::access::{Caller, Login, audit};
-use crate::internal::{Gate, Outage};
 use crate::metrics::{MethodName, RequestKind};
 use crate::runtime::{Transfer, boxed};
 
@@ -282,7 +282,7 @@ impl Method {
         mut request: Request<RequestBody>,
     ) -> BoxFuture<'static, Response> {
         let gate = service.node.state().gate.get();
-        let knows_cluster = !matches!(gate, Gate::Opening | Gate::Closed(Outage::Unformed));
+        let knows_cluster = !matches!(gate, Gate::Opening | Gate::Closed(Outage::Uninitialized));
         if knows_cluster || self.name.service == "grpc.health.v1.Health" {
             return self.call_at_member(service, (credentials, client), encoding, request);
         }

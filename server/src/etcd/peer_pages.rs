@@ -2,11 +2,11 @@
 
 use axum::http::StatusCode;
 use raftkv_etcd::messages::Member;
-use raftkv_protocol::{Answer, ClusterId, Request, RosterRequest};
+use raftkv_protocol::{Answer, ClusterId, MemberTableRequest, Request};
+use raftkv_replica::Patience;
 use serde::Serialize;
 
 use super::{members, pages};
-use crate::internal::Patience;
 use crate::runtime::NodeHandle;
 use crate::transport::NodeContext;
 
@@ -60,10 +60,10 @@ pub(crate) async fn peer_page(path: &str, node: &NodeHandle, context: &NodeConte
 async fn member_list(node: &NodeHandle, context: &NodeContext) -> Option<PeerPage> {
     let (node, request) = (
         node.clone().with_patience(Patience::Deadline),
-        Request::Roster(RosterRequest::List.into()),
+        Request::MemberTable(MemberTableRequest::List.into()),
     );
     let response = node.call(request, context.bounds.request_timeout).await.ok()?;
-    let Ok(Answer::Roster(list)) = response.outcome else {
+    let Ok(Answer::MemberTable(list)) = response.outcome else {
         return None;
     };
     let scheme = if context.tls.is_some() { "https" } else { "http" };

@@ -8,11 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use raftkv_etcd::Code;
-use raftkv_protocol::internal::Reason;
+use raftkv_node::rights::{Need, Needs};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, Consistency, ErrorCode, Failure, Header,
-    KeySpan, LeaseId, Limits, NodeId, Request, RequestId, Revision, RuleSource, Status,
+    KeySpan, LeaseId, Limits, NodeId, Reason, Request, RequestId, Revision, RuleSource, Status,
 };
+use raftkv_replica::{Gate, Patience};
+use raftkv_store::client::ClientKey;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -21,12 +23,9 @@ use super::idempotency::IdempotencyKey;
 use super::key_counts::KeyCounts;
 use super::{Result, errors, lease};
 use crate::access::{Admitted, Login, Meter, audit};
-use crate::client::ClientKey;
 use crate::config::LimitFlags;
-use crate::internal::{Gate, Patience};
 use crate::metrics::{CallCounts, Refusals, RequestKind, Statistics};
 use crate::permits::Permits;
-use crate::rights::{Need, Needs};
 use crate::runtime::{Absence, MemoryBudget, NodeHandle, Scratch, Stop};
 
 /// Pages that are read at the same time: half of the node's limit. Further ones wait, where the node would

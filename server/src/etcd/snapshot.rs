@@ -14,22 +14,21 @@ use futures_util::stream::{self, Stream, TryStreamExt};
 use raftkv_etcd::Code;
 use raftkv_etcd::messages::{Empty, KeyValue, SnapshotResponse};
 use raftkv_etcd_data::{SnapshotContent, SnapshotRecords};
+use raftkv_log::disk::is_full;
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{
     self as native, Answer, BackupPiece, BackupRequest, ImportedUser, LeaseId, Request, Role,
 };
+use raftkv_replica::{place_after_history, place_to_abandon};
+use raftkv_store::snapshot::Contents;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
 use self::allowance::Allowance;
 use super::session::Session;
 use super::{CLUSTER_VERSION, Result, errors, last_deletes, records};
-use crate::disk::is_full;
-use crate::internal::place_to_abandon;
 use crate::logging::BoundedLines;
-use crate::replica::place_after_history;
 use crate::runtime::Scratch;
-use crate::store::snapshot::Contents;
 
 /// Time-out of a piece of the backup. The first one waits until the node has flushed its memory to disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -79,8 +78,8 @@ async fn read_backup(session: &Session) -> Result<Conversion> {
         .statistics()
         .await?
         .node
-        .formed
-        .map(|formed| formed.disk);
+        .running
+        .map(|initialized| initialized.disk);
     let allowance = Allowance::new(scratch.clone(), disk);
     let mut conversion = blocking(move || Conversion::new(scratch, allowance)).await?;
     let (BackupPiece { mut next, .. }, version) = begin_backup(session).await?;

@@ -10,10 +10,10 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Fuse, FusedFuture};
-use futures_util::stream;
+use futures_util::{FutureExt, stream};
 use hyper::body::Frame;
+use raftkv_node::rights::Need;
 use raftkv_protocol::{AuthError, Failure, KeySpan, LoginMethod, RuleSource};
 use raftkv_tls::token::TOKEN_PREFIX;
 
@@ -22,7 +22,6 @@ use super::api::Shared;
 use super::documents::{Identity, KeyRange, Nullable, Octets};
 use super::error::{HttpError, Refused};
 use crate::access::{Caller, Grants, Login, NodeAccess, audit};
-use crate::rights::Need;
 use crate::runtime::Revocable;
 
 const USAGE: &str =

@@ -80,10 +80,10 @@ impl AuthorityFilter {
     }
 
     /// Takes processed bytes that the reader has not got yet, at most this many.
-    pub(super) fn take(&mut self, most: usize) -> Vec<u8> {
-        match self.ready.len() <= most {
+    pub(super) fn take(&mut self, max: usize) -> Vec<u8> {
+        match self.ready.len() <= max {
             true => std::mem::take(&mut self.ready).into(),
-            false => self.ready.drain(..most).collect(),
+            false => self.ready.drain(..max).collect(),
         }
     }
 

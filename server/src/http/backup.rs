@@ -13,13 +13,12 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use bytes::{BufMut, Bytes, BytesMut};
 use hyper::body::Frame;
+use raftkv_node::rights::Need;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, Header, Request};
 
-use super::answer;
 use super::api::{Api, Outcome, Shared, unexpected};
 use super::error::HttpError;
-use super::foreign_page;
-use crate::rights::Need;
+use super::{answer, foreign_page};
 
 /// Time-out of a piece. The first one waits until the node has flushed its memory to disk.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(120);

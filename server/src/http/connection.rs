@@ -54,7 +54,7 @@ const LAST_REQUEST: Duration = Duration::from_millis(100);
 const LAST_CALLS: Duration = Duration::from_millis(250);
 
 /// Number of such connections of a port. They have no file of the budget, so further ones end right after their GOAWAY.
-pub(super) const MOST_LEAVING: usize = 32;
+pub(super) const MAX_LEAVING: usize = 32;
 
 /// The address of a connection's client, if the system knows it.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ pub(super) struct Connection {
     /// Signals that the server stops.
     pub(super) stop: Stop,
     pub(super) serving: StopGuard,
-    /// The places of [`MOST_LEAVING`].
+    /// The places of [`MAX_LEAVING`].
     pub(super) leaving: Arc<Semaphore>,
     /// The hosts that a client of the API without TLS can name; `None`: it is another one.
     pub(super) hosts: Option<Arc<AllowedHosts>>,

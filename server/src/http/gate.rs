@@ -11,13 +11,13 @@ use std::task::{Context, Poll};
 
 use axum::http::{Request, Version, header};
 use bytes::BytesMut;
+use raftkv_replica::Handshake;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::early_calls::EarlyCalls;
 use super::tls::Transport;
-use crate::internal::Handshake;
 use crate::runtime::{SharedGate, Stop, Visit};
 
 /// The first bytes of HTTP/2 (RFC 9113, 3.4).
@@ -25,7 +25,7 @@ const PREFACE: &[u8] = b"PRI ";
 
 /// Size up to which a waiting connection is read, in order to notice its calls and its end. HTTP/2 allows 64 KiB of data before the
 /// handshake is answered, and most clients send less than 100 bytes.
-const MOST_EARLY_BYTES: usize = 128 << 10;
+const MAX_EARLY_BYTES: usize = 128 << 10;
 
 /// A connection that may be served.
 pub(super) struct Admitted {
@@ -93,7 +93,7 @@ impl ReadEarly {
     async fn ended(&mut self, calls: &mut EarlyCalls) -> io::Result<()> {
         loop {
             calls.note(&self.early, Instant::now());
-            if self.early.len() >= MOST_EARLY_BYTES {
+            if self.early.len() >= MAX_EARLY_BYTES {
                 return std::future::pending().await;
             }
             if !self.read_more().await? {

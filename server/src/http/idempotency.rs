@@ -1,8 +1,7 @@
 //! `Idempotency-Key`: the name of a write, which makes it safe to send the write again.
 
 use axum::http::{HeaderMap, HeaderValue};
-use raftkv_protocol::MAX_IDEMPOTENCY_KEY_BYTES;
-use raftkv_protocol::internal::{KeyTerms, MAX_KEY_SECONDS};
+use raftkv_protocol::{KeyTerms, MAX_IDEMPOTENCY_KEY_BYTES, MAX_KEY_SECONDS};
 
 use super::error::HttpError;
 

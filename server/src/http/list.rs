@@ -13,6 +13,7 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use raftkv_node::rights::Need;
 use raftkv_protocol::{
     Answer, Command, Header, KeySpan, Keys, MAX_PAGE_BYTES, Op, OpResult, Order, Previous, RangePage,
     RangeRequest, Request, Shape, Txn,
@@ -28,7 +29,6 @@ use super::parameter::{self, Parameter};
 use super::query::{Query, refused};
 use super::read::{ReadOf, previous, shape};
 use super::read_state::ReadState;
-use crate::rights::Need;
 
 /// The parameters of `GET /v1/kv`.
 pub(super) static LIST: [&Parameter; 13] = [

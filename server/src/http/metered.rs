@@ -66,7 +66,7 @@ impl Meter {
     async fn call_with_body(&self, routes: &Routes, request: Request<Incoming>) -> Response {
         let arrival = Arc::new(Mutex::new(Arrival {
             held: self.memory.request(&self.client),
-            most_bytes: self.request_bytes,
+            max_bytes: self.request_bytes,
             length: (request.version() == Version::HTTP_2)
                 .then(|| request.body().size_hint().upper().unwrap_or(u64::MAX)),
             outcome: Ok(()),
@@ -97,7 +97,7 @@ pub(super) fn is_uncounted(size: &SizeHint) -> bool {
 /// The body of a request, from its first byte until the answer.
 struct Arrival {
     held: Reservation,
-    most_bytes: usize,
+    max_bytes: usize,
     /// The largest possible size of a body that arrives over HTTP/2. The crate `h2` enforces `Content-Length`.
     length: Option<u64>,
     outcome: Result<(), Crowded>,
@@ -108,7 +108,7 @@ impl Arrival {
     async fn count(&mut self, data: Option<&Bytes>) -> Result<(), Crowded> {
         match data {
             Some(data) => {
-                let bytes = self.most_bytes.min(self.held.bytes() + data.len());
+                let bytes = self.max_bytes.min(self.held.bytes() + data.len());
                 let arriving = self.length.map(|length| length.saturating_sub(bytes as u64));
                 self.outcome = self.held.resize_body(bytes, arriving).await;
             }

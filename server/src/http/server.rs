@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use hyper_util::rt::TokioTimer;
 use hyper_util::server::conn::auto;
+use raftkv_replica::Handshake;
+use raftkv_store::client::Client;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
@@ -18,7 +20,7 @@ use super::activity::Activity;
 use super::api::Api;
 use super::calls::Served;
 use super::cluster::LatestSurvey;
-use super::connection::{Connection, MOST_LEAVING};
+use super::connection::{Connection, MAX_LEAVING};
 use super::counts::Counts;
 use super::executor::Executor;
 use super::host::AllowedHosts;
@@ -29,9 +31,7 @@ use super::sockets::{Accepted, HttpSocket, Sockets};
 use super::threads;
 use super::tls::{HTTP1_FIRST, PROTOCOLS, Transport};
 use crate::access::AccessFile;
-use crate::client::Client;
 use crate::config::{EtcdPorts, Proxies, RequestSettings};
-use crate::internal::Handshake;
 use crate::permits::Permits;
 use crate::queues::Turns;
 use crate::runtime::{MemoryBudget, NodeHandle, ReplyBatches, STREAM_WINDOW_BYTES, Stop, WAITING_BYTES};
@@ -292,7 +292,7 @@ async fn serve(
     access: Option<Arc<AccessFile>>,
     (stop, end): (Stop, Stop),
 ) {
-    let (mut listening, leaving) = (stop.guard(), Arc::new(Semaphore::new(MOST_LEAVING)));
+    let (mut listening, leaving) = (stop.guard(), Arc::new(Semaphore::new(MAX_LEAVING)));
     let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
     let mut turns = Turns::default();
     loop {

@@ -12,6 +12,7 @@ use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper_util::service::TowerToHyperService;
+use raftkv_replica::Gate;
 
 use self::seat::Seat;
 use super::api::Api;
@@ -23,7 +24,6 @@ use super::short_calls::ShortCall;
 use crate::access::{Caller, Login, Users};
 use crate::config::Proxies;
 use crate::etcd;
-use crate::internal::Gate;
 use crate::runtime::{MemoryBudget, NodeHandle, SharedGate, Stop, Transfer, boxed, discard};
 use crate::transport::{Place, is_tunnel};
 

@@ -74,7 +74,7 @@ impl Rote {
         node_handle
             .state()
             .gate
-            .publish(crate::internal::Gate::Open, false);
+            .publish(raftkv_replica::Gate::Open, false);
         let (mut batch, batches) = reply_batch();
         let node = async move {
             let mut taken = Vec::new();

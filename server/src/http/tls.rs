@@ -26,7 +26,7 @@ pub(super) const PROTOCOLS: &[&str] = &["h2", "http/1.1", "http/1.0"];
 pub(super) const HTTP1_FIRST: &[&str] = &["http/1.1", "http/1.0", "h2"];
 
 /// Size of the request that a refused client can complete: the largest value in base64, and a margin.
-const MOST_DISCARDED_BYTES: u64 = 24 << 20;
+const MAX_DISCARDED_BYTES: u64 = 24 << 20;
 
 /// The answer to plain HTTP. Without it curl and browsers would report a broken connection.
 const PLAIN_REFUSED: &str = "this port requires TLS: use https://";
@@ -84,7 +84,7 @@ pub(super) async fn accept(
 /// with that unread would reset the connection, and the client could lose the alert that says that its write had no effect.
 async fn discard_request(mut stream: Box<dyn Transport>) {
     let _ = stream.shutdown().await;
-    let _ = tokio::io::copy(&mut stream.take(MOST_DISCARDED_BYTES), &mut tokio::io::sink()).await;
+    let _ = tokio::io::copy(&mut stream.take(MAX_DISCARDED_BYTES), &mut tokio::io::sink()).await;
 }
 
 async fn refuse_plain(stream: &TcpStream) -> io::Result<()> {

@@ -60,10 +60,10 @@ pub(super) async fn read(Extension(api): Shared, uri: Uri) -> Outcome {
     Ok(answer::json(&header, &body))
 }
 
-fn up_to(query: &Query<'_>, parameter: &Parameter, most: u64) -> Result<Option<u64>, HttpError> {
+fn up_to(query: &Query<'_>, parameter: &Parameter, max: u64) -> Result<Option<u64>, HttpError> {
     match query.whole(parameter)? {
-        Some(number) if !(1..=most).contains(&number) => {
-            Err(refused(parameter, &format!("must be 1 to {most}")))
+        Some(number) if !(1..=max).contains(&number) => {
+            Err(refused(parameter, &format!("must be 1 to {max}")))
         }
         number => Ok(number),
     }

@@ -31,6 +31,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use hyper::body::Frame;
+use raftkv_log::membership::FIRST_EPOCH;
+use raftkv_node::rights::Need;
 use raftkv_protocol::{
     ErrorCode, EventFilter, Failure, Header, HistoryEpoch, KeySpan, Limits, PartKind, Request, Revision,
     Shape, WatchEvent, WatchPart, WatchRequest, WatchStart, WhenSlow,
@@ -48,10 +50,8 @@ use super::parameter::{self, Parameter};
 use super::query::{Query, refused};
 use super::read::previous;
 use super::tag::Tag;
-use crate::membership::FIRST_EPOCH;
 use crate::metrics::RequestKind;
 use crate::permits::Permit;
-use crate::rights::Need;
 use crate::runtime::{WatchSet, stopping};
 use crate::workers::{Form, SharedPart};
 

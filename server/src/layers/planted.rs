@@ -55,7 +55,7 @@ fn a_planted_bug_takes_one_line_at_its_site() {
         "log/src",
         "store/src",
         "replica/src",
-        "core/src",
+        "node/src",
         "src",
     ] {
         sources(&root.join(folder), &mut files);

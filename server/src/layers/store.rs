@@ -1,7 +1,6 @@
 //! A test that only `Rules` compares cluster versions in the store.
 
-use super::code_lines;
-use super::parts::assert_no_reports;
+use super::{assert_no_reports, code_lines};
 
 /// Lines that decide by a cluster version. Version 1 may be named as a default.
 fn version_comparisons(text: &str) -> Vec<usize> {
@@ -22,11 +21,13 @@ fn version_comparisons(text: &str) -> Vec<usize> {
 
 #[test]
 fn only_the_rules_compare_cluster_versions() {
-    assert_no_reports("store", |file, text| match file.ends_with("store/rules.rs") {
-        true => Vec::new(),
-        false => {
-            let report = |number| format!("{}:{number}: use a field of `Rules`", file.display());
-            version_comparisons(text).into_iter().map(report).collect()
+    assert_no_reports("store/src", |file, text| {
+        match file == std::path::Path::new("rules.rs") {
+            true => Vec::new(),
+            false => {
+                let report = |number| format!("{}:{number}: use a field of `Rules`", file.display());
+                version_comparisons(text).into_iter().map(report).collect()
+            }
         }
     });
 }

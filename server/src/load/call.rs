@@ -1,13 +1,12 @@
 //! Client, kind and key of a call, and the size of its answer.
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{Part, decode_inner};
 use raftkv_protocol::{
-    Answer, Command, Failure, HistorySubject, KeyValue, Keys, Load, Op, OpResult, Record, Request,
+    Answer, Command, Failure, HistorySubject, KeyValue, Keys, Load, Op, OpResult, Part, Record, Request,
+    decode_inner,
 };
-
-use crate::client::Client;
-use crate::replica::Hop;
+use raftkv_replica::Hop;
+use raftkv_store::client::Client;
 
 /// The steps by which the node serves a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -70,9 +70,8 @@ mod tests {
             let (kept, keys) = (random.usize(1..20), random.u32(1..500));
             let (mut table, mut exact) = (Heaviest::new(kept), BTreeMap::<u32, u64>::new());
             for _ in 0..500 {
-                let (most_key, most_bytes) =
-                    (random.u32(0..keys) >> random.u32(0..8), 1 << random.u32(0..12));
-                let (key, count) = (random.u32(0..=most_key), random.u64(0..most_bytes));
+                let (max_key, max_bytes) = (random.u32(0..keys) >> random.u32(0..8), 1 << random.u32(0..12));
+                let (key, count) = (random.u32(0..=max_key), random.u64(0..max_bytes));
                 table.add(key, &bytes(count));
                 *exact.entry(key).or_default() += count;
                 assert!(table.rows.len() < 2 * kept, "seed {seed}");

@@ -8,10 +8,10 @@ use std::time::Instant;
 
 use raftkv_protocol::{Answer, ErrorCode, Failure, Grouping, Load, TOP_SAMPLE, Top};
 use raftkv_raft::Time;
+use raftkv_store::client::{Client, ClientKey};
 
 use super::sample::{MAX_PREFIX_BYTES, Sample, Source};
 use super::{Traced, answer_load};
-use crate::client::{Client, ClientKey};
 
 /// Maximum number of samples at the same time. Each one adds to the cost of every call.
 const MAX_SAMPLES: usize = 16;
@@ -270,7 +270,7 @@ mod tests {
     use raftkv_protocol::{KeySpan, Request, WatchRequest};
 
     use super::*;
-    use crate::replica::Hop;
+    use raftkv_replica::Hop;
 
     const SECOND: Time = Time(1_000_000);
 

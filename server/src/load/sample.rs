@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use raftkv_protocol::{Consumer, Grouping, Load, MAX_AUTH_NAME_BYTES, MAX_TOP_DEPTH, Top};
 use raftkv_raft::Time;
+use raftkv_store::client::Client;
 
 use super::call::Described;
 use super::heaviest::Heaviest;
-use crate::client::Client;
 
 /// Number of consumers that a sample is certain to tell apart.
 const KEPT_ROWS: usize = 2048;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 const PERIOD: Duration = Duration::from_secs(10);
 /// Maximum number of lines in one period.
-const MOST_LINES: usize = 20;
+const MAX_LINES: usize = 20;
 /// Maximum number of lines about one client in one period, so that a single client cannot hide the others.
-const MOST_LINES_OF_CLIENT: usize = 10;
+const MAX_LINES_OF_CLIENT: usize = 10;
 
 /// One kind of log lines with a bounded rate. At the end of a period, a line tells how many were left out.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ impl Period {
             self.clients.clear();
         }
         let own = || self.clients.iter().filter(|other| **other == client).count();
-        let has_room = self.clients.len() < MOST_LINES && own() < MOST_LINES_OF_CLIENT;
+        let has_room = self.clients.len() < MAX_LINES && own() < MAX_LINES_OF_CLIENT;
         match has_room {
             true => self.clients.push(client),
             false => self.left_out += 1,

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use raftkv_protocol::internal::is_control;
+use raftkv_protocol::is_control;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::Writer;

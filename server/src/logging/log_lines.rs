@@ -13,7 +13,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use crate::config::hide_passwords;
 
 /// Maximum size of the buffer in bytes: some two thousand lines.
-const MOST_BYTES: usize = 256 << 10;
+const MAX_BYTES: usize = 256 << 10;
 
 /// Buffer of this process; `None`: the system could not create its thread, so lines are written directly.
 static STANDARD_ERROR: OnceLock<Option<LogLines>> = OnceLock::new();
@@ -24,7 +24,7 @@ pub(super) struct LogLines(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    most_bytes: usize,
+    max_bytes: usize,
     state: Mutex<State>,
     changed: Condvar,
     /// Inserted before the fields of each JSON line.
@@ -43,7 +43,7 @@ struct State {
 /// Buffer of this process; the first call starts its thread.
 pub(super) fn standard_error() -> Option<&'static LogLines> {
     let start = || {
-        let lines = LogLines::new(MOST_BYTES);
+        let lines = LogLines::new(MAX_BYTES);
         let tell = |count| {
             tracing::warn!(
                 lines = count,
@@ -66,9 +66,9 @@ pub(crate) fn dropped_log_lines() -> u64 {
 }
 
 impl LogLines {
-    fn new(most_bytes: usize) -> LogLines {
+    fn new(max_bytes: usize) -> LogLines {
         LogLines(Arc::new(Shared {
-            most_bytes,
+            max_bytes,
             state: Mutex::default(),
             changed: Condvar::new(),
             label: OnceLock::new(),
@@ -117,7 +117,7 @@ impl LogLines {
     pub(super) fn put(&self, lines: &[u8]) {
         let lines = hide_passwords(&String::from_utf8_lossy(lines)).into_bytes();
         let state = &mut *self.state();
-        if state.waiting.len() + lines.len() > self.0.most_bytes {
+        if state.waiting.len() + lines.len() > self.0.max_bytes {
             state.dropped += 1;
             state.unreported += 1;
             return;

@@ -262,15 +262,15 @@ impl Statistics {
     pub(crate) fn data_bytes(&self) -> u64 {
         let memtables = self
             .node
-            .formed
+            .running
             .as_ref()
-            .map_or(0, |formed| formed.memtables.bytes);
+            .map_or(0, |running| running.memtables.bytes);
         (self.store.base_bytes + self.store.history_bytes + memtables).max(1)
     }
 
     /// The value of [`Statistics::data_bytes`] at which puts would be refused; `None`: free space is unknown.
     pub(crate) fn quota_bytes(&self) -> Option<u64> {
-        let disk = self.node.formed.as_ref()?.disk;
+        let disk = self.node.running.as_ref()?.disk;
         Some(
             self.data_bytes()
                 .saturating_add(disk.free_bytes?.saturating_sub(disk.reserve_bytes)),
@@ -284,9 +284,9 @@ impl Writer<'_> {
         let status = &statistics.node.status;
         let last = statistics
             .node
-            .formed
+            .running
             .as_ref()
-            .map_or(0, |formed| formed.log.last.get());
+            .map_or(0, |running| running.log.last.get());
         let size = statistics.data_bytes();
         for (name, help, value) in [
             (
@@ -394,9 +394,9 @@ impl Writer<'_> {
             "Oldest revision at which historical reads and watches can begin.",
             statistics
                 .node
-                .formed
+                .running
                 .as_ref()
-                .map_or(0, |formed| formed.oldest_revision.0),
+                .map_or(0, |running| running.oldest_revision.0),
         )?;
         self.etcd_member(statistics)?;
         self.etcd_version_2()?;

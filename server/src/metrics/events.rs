@@ -3,9 +3,8 @@
 use std::time::SystemTime;
 
 use raftkv_raft::{NodeId, Transition};
-
-use crate::replica::LogEvent;
-use crate::store::history::EventBlock;
+use raftkv_replica::LogEvent;
+use raftkv_store::history::EventBlock;
 
 /// Number of events since the start of this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
 use raftkv_protocol::{ErrorCode, NodeInfo, RoleName};
+use raftkv_replica::{FollowerStatistics, NodeStatistics, RunningStatistics, Warning, WarningKind};
 
 use super::process::Process;
 use super::writer::Writer;
@@ -15,7 +16,6 @@ use super::{
     EventCounts, HttpStatistics, Requests, Statistics, StoreStatistics, TlsStatistics, WorkStatistics,
 };
 use crate::access::Problems;
-use crate::replica::{FollowerStatistics, FormedStatistics, NodeStatistics, Warning, WarningKind};
 
 /// Media type of the output of [`text`].
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -56,10 +56,10 @@ impl Collector for StatisticsCollector {
             statistics.differing_settings.iter().map(|setting| ([("setting", &*setting.name)], 1)),
         )?;
         to.repairs(statistics)?;
-        if let Some(formed) = &statistics.node.formed {
-            to.consensus(formed)?;
-            to.followers(&formed.followers)?;
-            to.state(formed)?;
+        if let Some(running) = &statistics.node.running {
+            to.consensus(running)?;
+            to.followers(&running.followers)?;
+            to.state(running)?;
         }
         to.history(statistics)?;
         to.idempotency_keys(statistics)?;
@@ -167,8 +167,8 @@ impl Writer<'_> {
         )
     }
 
-    fn consensus(&mut self, formed: &FormedStatistics) -> fmt::Result {
-        let log = formed.log;
+    fn consensus(&mut self, running: &RunningStatistics) -> fmt::Result {
+        let log = running.log;
         self.gauge(
             "raftkv_log_first_index",
             "Index of the first entry in the log.",
@@ -187,9 +187,9 @@ impl Writer<'_> {
         self.gauge(
             "raftkv_is_quarantined",
             "1: this node's state differs from the other nodes', so it stopped serving; replace it.",
-            flag(formed.is_quarantined),
+            flag(running.is_quarantined),
         )?;
-        let Some(contact) = formed.leader_contact else {
+        let Some(contact) = running.leader_contact else {
             return Ok(());
         };
         self.gauge(
@@ -257,26 +257,26 @@ impl Writer<'_> {
         )
     }
 
-    fn state(&mut self, formed: &FormedStatistics) -> fmt::Result {
+    fn state(&mut self, running: &RunningStatistics) -> fmt::Result {
         self.gauge(
             "raftkv_oldest_revision",
             "Oldest revision at which historical reads and watches can begin.",
-            formed.oldest_revision.0,
+            running.oldest_revision.0,
         )?;
-        self.gauge("raftkv_leases", "Number of active leases.", formed.leases)?;
+        self.gauge("raftkv_leases", "Number of active leases.", running.leases)?;
         self.gauge(
             "raftkv_sessions",
             "Number of active client sessions.",
-            formed.sessions,
+            running.sessions,
         )?;
-        if let Some(lag) = formed.archive_lag {
+        if let Some(lag) = running.archive_lag {
             self.gauge(
                 "raftkv_archive_lag_seconds",
                 "Age of the newest state that the archive can restore, from the reports of kvctl archive run.",
                 seconds(lag),
             )?;
         }
-        let memtables = formed.memtables;
+        let memtables = running.memtables;
         self.gauge(
             "raftkv_overlay_bytes",
             "Approximate memory of writes that are not flushed to disk yet.",
@@ -295,9 +295,9 @@ impl Writer<'_> {
         self.gauge(
             "raftkv_writes_slowed",
             "Writes delayed because flushes do not keep up.",
-            formed.slowed_writes,
+            running.slowed_writes,
         )?;
-        let disk = formed.disk;
+        let disk = running.disk;
         self.gauge(
             "raftkv_disk_reserve_bytes",
             "Free disk space below which puts are refused (--disk-reserve-mib).",
@@ -600,7 +600,7 @@ impl Writer<'_> {
             (
                 "process_max_fds",
                 "Maximum number of open files and sockets.",
-                process.most_open_files,
+                process.max_open_files,
             ),
         ];
         for (name, help, value) in gauges {

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Instant;
 
+use raftkv_log::membership::Membership;
 use raftkv_protocol::{ListedMember, MemberId, NodeId, PeerMessage, RaftBody};
 
 use super::Durations;
 use super::writer::Writer;
-use crate::membership::Membership;
 
 /// Maximum number of nodes with counters. No cluster has that many, and each change of the members drops the others.
 const MAX_PEERS: usize = 256;

@@ -17,7 +17,7 @@ pub(super) struct Process {
     pub(super) virtual_bytes: Option<u64>,
     pub(super) threads: Option<u64>,
     pub(super) open_files: Option<u64>,
-    pub(super) most_open_files: Option<u64>,
+    pub(super) max_open_files: Option<u64>,
     pub(super) dropped_log_lines: u64,
     /// Start of the process, in seconds since 1970.
     pub(super) started_s: Option<f64>,
@@ -35,7 +35,7 @@ impl Process {
             virtual_bytes: field(&status, "VmSize:").map(|kib| kib * 1024),
             threads: field(&status, "Threads:"),
             open_files: list_proc("self/fd").map(|files| files.count() as u64),
-            most_open_files: limit.current,
+            max_open_files: limit.current,
             dropped_log_lines: dropped_log_lines(),
             started_s: started_s(),
         }
@@ -128,8 +128,8 @@ mod tests {
         assert!(after.threads.is_some_and(|threads| threads >= 1));
         assert!(
             after
-                .most_open_files
-                .is_none_or(|most| most >= 3 + kept.len() as u64)
+                .max_open_files
+                .is_none_or(|max| max >= 3 + kept.len() as u64)
         );
         assert!(
             after.open_files.is_some_and(|open| open >= 3 + kept.len() as u64),

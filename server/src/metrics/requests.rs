@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftkv_protocol::{ErrorCode, Request};
+use raftkv_replica::Hop;
 
 use super::{Durations, Sharded};
-use crate::replica::Hop;
 
 /// Kind of a request, as distinguished by metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,11 +56,11 @@ impl RequestKind {
             Request::Watch(_) | Request::WatchControl(_) => RequestKind::Watch,
             Request::Lease(_) | Request::LeaseKeys { .. } => RequestKind::Lease,
             Request::Member(_) | Request::RaiseClusterVersion => RequestKind::Member,
-            Request::Roster(roster) if roster.is_change() => RequestKind::Member,
+            Request::MemberTable(roster) if roster.is_change() => RequestKind::Member,
             Request::Backup(_) => RequestKind::Backup,
             Request::Auth(_)
             | Request::Status
-            | Request::Roster(_)
+            | Request::MemberTable(_)
             | Request::NodeInfo
             | Request::Scrub(_) => RequestKind::Status,
         }

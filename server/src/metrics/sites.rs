@@ -2,8 +2,7 @@
 
 use std::fmt;
 
-use raftkv_protocol::NodeName;
-use raftkv_protocol::internal::Sites;
+use raftkv_protocol::{NodeName, Sites};
 
 use super::writer::Writer;
 

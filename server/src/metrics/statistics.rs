@@ -2,16 +2,14 @@
 
 use std::time::SystemTime;
 
-use raftkv_protocol::internal::HistoryLimit;
-use raftkv_protocol::{MemberId, NodeInfo};
+use raftkv_protocol::{HistoryLimit, MemberId, NodeInfo};
+use raftkv_replica::{Alarms, Backlog, NodeStatistics, Warning};
+use raftkv_store::IdempotencyKeys;
 
 use super::etcd::CallStatistics;
 use super::peers::PeerCounts;
 use super::{Durations, EventCounts, Requests};
 use crate::access::Problems;
-use crate::internal::Alarms;
-use crate::replica::{Backlog, NodeStatistics, Warning};
-use crate::store::IdempotencyKeys;
 
 /// Statistics of a node, collected by its event loop.
 #[derive(Clone, Debug)]
@@ -27,7 +25,7 @@ pub(crate) struct Statistics {
     /// Dangers to the data.
     pub(crate) warnings: Vec<Warning>,
     /// The settings in which this node differs from the other members.
-    pub(crate) differing_settings: Vec<crate::internal::DifferingSetting>,
+    pub(crate) differing_settings: Vec<raftkv_replica::DifferingSetting>,
     /// The limit that has made the history shorter than its setting.
     pub(crate) short_history: Option<HistoryLimit>,
     /// The members with a nearly full disk or with other data.

@@ -7,12 +7,12 @@ use raftkv_protocol::{
     ClusterId, ClusterVersion, ErrorCode, Member, NodeId, NodeInfo, NodeName, Revision, RoleName, Status,
 };
 use raftkv_raft::Index;
+use raftkv_replica::{
+    DiskStatistics, FollowerStatistics, Hop, LogStatistics, MemtablesStatistics, NodeStatistics,
+    RunningStatistics,
+};
 
 use super::*;
-use crate::replica::{
-    DiskStatistics, FollowerStatistics, FormedStatistics, Hop, LogStatistics, MemtablesStatistics,
-    NodeStatistics,
-};
 
 /// The page that lists all metrics.
 const PAGE: &str = include_str!("../../METRICS.md");
@@ -33,8 +33,8 @@ fn follower(name: &str, matched: Option<Index>, silence: Option<Duration>) -> Fo
     }
 }
 
-fn backlog() -> crate::replica::Backlog {
-    let mut backlog = crate::replica::Backlog::default();
+fn backlog() -> raftkv_replica::Backlog {
+    let mut backlog = raftkv_replica::Backlog::default();
     (backlog.apply_delay, backlog.queued_writes, backlog.refused_writes) =
         (Duration::from_millis(1500), 23, 24);
     backlog
@@ -63,7 +63,7 @@ fn leader() -> Statistics {
         ready: true,
         not_ready_because: None,
     };
-    let formed = FormedStatistics {
+    let running = RunningStatistics {
         is_quarantined: false,
         log: LogStatistics {
             first: index(11),
@@ -117,17 +117,17 @@ fn leader() -> Statistics {
         node: NodeStatistics {
             status,
             waiting_requests: 8,
-            formed: Some(formed),
+            running: Some(running),
         },
         info,
-        warnings: vec![crate::replica::WarningKind::OnlyVoter.warning("alone")],
-        differing_settings: vec![crate::internal::DifferingSetting {
+        warnings: vec![raftkv_replica::WarningKind::OnlyVoter.warning("alone")],
+        differing_settings: vec![raftkv_replica::DifferingSetting {
             name: "history-mib".to_owned(),
             warning: String::new(),
         }],
-        short_history: Some(raftkv_protocol::internal::HistoryLimit::Size),
+        short_history: Some(raftkv_protocol::HistoryLimit::Size),
         alarms: Default::default(),
-        idempotency_keys: Some(crate::store::IdempotencyKeys {
+        idempotency_keys: Some(raftkv_store::IdempotencyKeys {
             count: 25,
             window: Duration::from_secs(26),
             ..Default::default()
@@ -300,7 +300,7 @@ fn each_alert_is_tested_at_the_default_interval_of_prometheus() {
 #[test]
 fn a_node_of_no_cluster_reports_what_it_knows() {
     let mut statistics = leader();
-    statistics.node.formed = None;
+    statistics.node.running = None;
     statistics.node.status.cluster = None;
     statistics.node.status.ready = false;
     let text = text(statistics, http());

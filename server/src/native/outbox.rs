@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
-use raftkv_protocol::internal::{begin_watch_response, encode_watch_part};
-use raftkv_protocol::{Answer, ErrorCode, Failure, RequestId, Response, encode_response};
+use raftkv_protocol::{
+    Answer, ErrorCode, Failure, RequestId, Response, begin_watch_response, encode_response, encode_watch_part,
+};
 use raftkv_tls::{Flushed, Stream};
 
 use crate::config::Bounds;
@@ -21,7 +22,7 @@ pub(super) const COPIED_PART_BYTES: usize = 32 << 10;
 const ALWAYS_QUEUED_BYTES: usize = 64 << 10;
 
 /// Memory of queued answers beyond which large ones of writes are lost. The link of another node is never closed for them.
-const MOST_QUEUED_BYTES: usize = 128 << 20;
+const MAX_QUEUED_BYTES: usize = 128 << 20;
 
 /// Size up to which an empty buffer is kept. The budget does not count it.
 const KEPT_BYTES: usize = 64 << 10;
@@ -37,8 +38,8 @@ const TOO_MANY_VALUES: &str =
 /// against the budget. Beyond that, the read of a value or a page is refused, and the client repeats it.
 #[derive(Debug)]
 pub(super) struct Outbox {
-    most_requests: usize,
-    most_unsent_bytes: usize,
+    max_requests: usize,
+    max_unsent_bytes: usize,
     unsent: BytesMut,
     /// Its greatest length since it was empty. The buffer stays that large.
     longest_unsent: usize,
@@ -63,8 +64,8 @@ impl Outbox {
         let mut held = memory.response();
         held.depend_on(Some(transfer));
         Outbox {
-            most_requests: bounds.max_connection_requests,
-            most_unsent_bytes: bounds.max_connection_unsent_bytes,
+            max_requests: bounds.max_connection_requests,
+            max_unsent_bytes: bounds.max_connection_unsent_bytes,
             unsent: BytesMut::new(),
             longest_unsent: 0,
             large_part: Bytes::new(),
@@ -80,9 +81,9 @@ impl Outbox {
 
     /// Returns whether the connection may read another request.
     pub(super) fn has_room(&self) -> bool {
-        self.unanswered < self.most_requests
+        self.unanswered < self.max_requests
             && self.waiting.answers.is_empty()
-            && self.unsent.len() < self.most_unsent_bytes
+            && self.unsent.len() < self.max_unsent_bytes
     }
 
     pub(super) fn has_answered_all(&self) -> bool {
@@ -124,7 +125,7 @@ impl Outbox {
         let is_large_write = || {
             matches!(response.outcome, Ok(Answer::Txn(_))) && answer_bytes(&response) >= LARGE_ANSWER_BYTES
         };
-        if self.waiting.bytes >= MOST_QUEUED_BYTES && is_large_write() {
+        if self.waiting.bytes >= MAX_QUEUED_BYTES && is_large_write() {
             response.outcome = Err(Failure::new(ErrorCode::OutcomeUnknown, AnswerLost.to_string()));
         }
         self.waiting.push(request, response);
@@ -204,7 +205,7 @@ impl Outbox {
             .set(self.unsent.len().max(self.longest_unsent) + self.waiting.bytes);
         match self.held.bytes() > UNCOUNTED_BYTES && self.held.is_exceeded() {
             true => UNCOUNTED_BYTES,
-            false => self.most_unsent_bytes,
+            false => self.max_unsent_bytes,
         }
     }
 }

@@ -5,15 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use raftkv_protocol::internal::NodeMessage;
-use raftkv_protocol::{Address, JoinRequestPath, MembershipMessage, NodeId, PeerMessage, decode_peer};
+use raftkv_protocol::{
+    Address, JoinRequestPath, MembershipMessage, NodeId, NodeMessage, PeerMessage, decode_peer,
+};
+use raftkv_replica::Input;
 use raftkv_tls::Stream;
 use raftkv_tls::internal::Detached;
 use tokio::sync::mpsc;
 
 use super::accept::note_end;
 use crate::access::Standing;
-use crate::internal::Input;
 use crate::queues::LocalEvents;
 use crate::transport::handshake::{self, Incoming};
 use crate::transport::socket::{self, Read};
@@ -105,7 +106,7 @@ async fn serve_candidate(
         while let Some(frame) = incoming.next_frame()? {
             let message = match decode_peer(frame).map_err(handshake::invalid)? {
                 // Only a known node may give an account of its files.
-                PeerMessage::Node(NodeMessage::Statement(statement)) => statement.occasion.into(),
+                PeerMessage::Node(NodeMessage::NodeReport(node_report)) => node_report.occasion.into(),
                 other => other,
             };
             if tls.known().is_open_to_candidates(&subject, &message) {
@@ -155,7 +156,7 @@ fn speaker(message: &PeerMessage) -> Option<(NodeId, &Address)> {
         PeerMessage::Node(NodeMessage::Restored { introduction, .. }) => {
             Some((introduction.identity, &introduction.address))
         }
-        PeerMessage::Node(NodeMessage::Statement(statement)) => Some(statement.occasion.speaker()),
+        PeerMessage::Node(NodeMessage::NodeReport(node_report)) => Some(node_report.occasion.speaker()),
         PeerMessage::Introduce(introduction) => Some((introduction.identity, &introduction.address)),
         PeerMessage::Membership(MembershipMessage::JoinRequest(join_request))
             if join_request.way == JoinRequestPath::Direct =>
@@ -165,8 +166,8 @@ fn speaker(message: &PeerMessage) -> Option<(NodeId, &Address)> {
                 &join_request.introduction.address,
             ))
         }
-        PeerMessage::Membership(MembershipMessage::Present(presence)) => {
-            Some((presence.identity, &presence.address))
+        PeerMessage::Membership(MembershipMessage::Announce(announcement)) => {
+            Some((announcement.identity, &announcement.address))
         }
         PeerMessage::Node(_)
         | PeerMessage::Membership(_)

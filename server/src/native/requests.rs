@@ -5,18 +5,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use raftkv_protocol::internal::peek_request;
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
-    MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request,
+    MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request, peek_request,
 };
+use raftkv_replica::{Gate, Hop};
+use raftkv_store::client::Client;
 
 use super::client::Connection;
 use crate::access::{Admitted, Login, audit};
-use crate::client::Client;
-use crate::internal::Gate;
 use crate::metrics::{Asking, RequestKind};
-use crate::replica::Hop;
 use crate::runtime::{
     AnswerQueue, Crowded, MemoryBudget, NodeHandle, Recipient, Reservation, SharedGate, UNCOUNTED_BYTES,
 };
@@ -212,7 +210,7 @@ impl<'a> Reader<'a> {
         let is_about_node = || {
             matches!(
                 request.request,
-                Ok(Request::Status | Request::NodeInfo | Request::Roster(_) | Request::Scrub(_))
+                Ok(Request::Status | Request::NodeInfo | Request::MemberTable(_) | Request::Scrub(_))
             )
         };
         (gate.get() == Gate::Opening && self.connection.had_cluster && !is_about_node()).then_some(gate)
@@ -291,7 +289,7 @@ impl<'a> Reader<'a> {
         let is_forwardable = matches!(
             request,
             Request::Status
-                | Request::Roster(_)
+                | Request::MemberTable(_)
                 | Request::Write(_)
                 | Request::Member(_)
                 | Request::RaiseClusterVersion

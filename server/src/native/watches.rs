@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use raftkv_node::rights::Need;
 use raftkv_protocol::{ErrorCode, Failure, Request, RequestId, WatchControl, WatchStart};
 
 use super::outbox::{COPIED_PART_BYTES, encoded};
 use crate::access::Admitted;
-use crate::rights::Need;
 use crate::runtime::{NodeHandle, WatchSet};
 use crate::workers::{Received, UNLIMITED_CREDIT};
 
@@ -38,18 +38,18 @@ impl Watches {
     /// Requests a watch.
     ///
     /// # Errors
-    /// `overloaded` at the limit of `most` watches, `bad_request` for a request id that is in use.
+    /// `overloaded` at the limit of `max` watches, `bad_request` for a request id that is in use.
     pub(super) fn begin(
         &mut self,
         (request, mut admitted): (RequestId, Admitted),
-        (most, timeout): (usize, Duration),
+        (max, timeout): (usize, Duration),
         node: impl FnOnce() -> NodeHandle,
     ) -> Result<(), Failure> {
         let Request::Watch(watch) = &mut admitted.request else {
             unreachable!("the request is that of a watch");
         };
-        if self.names.len() >= most {
-            let message = format!("this connection has reached its limit of {most} watches");
+        if self.names.len() >= max {
+            let message = format!("this connection has reached its limit of {max} watches");
             return Err(Failure::new(ErrorCode::Overloaded, message));
         }
         if self.names.contains_key(&request) {
@@ -57,8 +57,8 @@ impl Watches {
             return Err(Failure::new(ErrorCode::BadRequest, message));
         }
         // A snapshot has no part before its first page. Unlimited credit would allow messages beyond the limit of clients.
-        let least = u32::from(watch.start == WatchStart::Snapshot);
-        watch.credit_bytes = watch.credit_bytes.clamp(least, UNLIMITED_CREDIT - 1);
+        let min = u32::from(watch.start == WatchStart::Snapshot);
+        watch.credit_bytes = watch.credit_bytes.clamp(min, UNLIMITED_CREDIT - 1);
         let watch = Watch {
             request,
             need: Need::Read(watch.span.clone()),

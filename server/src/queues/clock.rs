@@ -27,7 +27,7 @@ struct Reading {
 }
 
 /// Minimum difference that counts as sleep. Smaller ones are the time between the readings of the two clocks.
-const LEAST_SLEEP: Duration = Duration::from_millis(1);
+const MIN_SLEEP: Duration = Duration::from_millis(1);
 
 impl Reading {
     fn now() -> Reading {
@@ -62,11 +62,7 @@ impl Clock {
         const FAR: Duration = Duration::from_secs(365 * 86_400);
         let awake = now.instant.saturating_duration_since(self.origin.instant);
         let slept = self.time_at(now).since(Time::default().after(awake));
-        let slept = if slept < LEAST_SLEEP {
-            Duration::ZERO
-        } else {
-            slept
-        };
+        let slept = if slept < MIN_SLEEP { Duration::ZERO } else { slept };
         let since_origin = time.since(Time::default()).saturating_sub(slept);
         self.origin.instant + since_origin.min(awake + FAR)
     }
@@ -81,7 +77,7 @@ pub(crate) struct WallClock {
 
 const BETWEEN_LOOKS: Duration = Duration::from_secs(1);
 /// Minimum change to report; clocks are adjusted a little all the time.
-const LEAST_CHANGE_US: u64 = 10_000;
+const MIN_CHANGE_US: u64 = 10_000;
 
 impl WallClock {
     /// Time of day at which the [`Clock`] started, in microseconds since 1970, if it differs from the last
@@ -98,7 +94,7 @@ impl WallClock {
     fn compare(&mut self, origin_us: u64) -> Option<u64> {
         if self
             .answered_us
-            .is_some_and(|answered| answered.abs_diff(origin_us) < LEAST_CHANGE_US)
+            .is_some_and(|answered| answered.abs_diff(origin_us) < MIN_CHANGE_US)
         {
             return None;
         }
@@ -136,7 +132,7 @@ mod tests {
         assert!(wall.changed(Time(5)).is_some());
         assert_eq!(wall.changed(Time(6)), None, "it is not looked at so soon");
         let first_us = wall.answered_us.expect("it was asked");
-        assert_eq!(wall.compare(first_us + LEAST_CHANGE_US / 2), None);
+        assert_eq!(wall.compare(first_us + MIN_CHANGE_US / 2), None);
         assert_eq!(
             wall.compare(first_us - 3_600_000_000),
             Some(first_us - 3_600_000_000)

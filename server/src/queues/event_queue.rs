@@ -4,16 +4,15 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use raftkv_log::disk::{DataDirectoryError, RealDisk, SmallFileError};
+use raftkv_log::{Log, LogError};
+use raftkv_node::jobs::{FetchFailure, Incident};
 use raftkv_raft::WriteNumber;
+use raftkv_replica::{Input, Warning, WarningKind};
+use raftkv_store::{StoreError, StoreNumber};
 use tokio::sync::oneshot;
 
-use crate::disk::{DataDirectoryError, RealDisk, SmallFileError};
-use crate::internal::Input;
-use crate::jobs::{FetchFailure, Incident};
-use crate::log::{Log, LogError};
 use crate::metrics::Statistics;
-use crate::replica::{Warning, WarningKind};
-use crate::store::{StoreError, StoreNumber};
 use crate::sync::{Mutex, Notify};
 
 /// Message from another thread to the event loop.

@@ -2,8 +2,9 @@
 
 use std::cell::RefCell;
 
+use raftkv_replica::Input;
+
 use super::event_queue::EventQueue;
-use crate::internal::Input;
 
 /// Events for the next batch of the event loop. The loop and the tasks of its thread share the queue.
 #[derive(Debug)]

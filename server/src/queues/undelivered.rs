@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError};
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
 /// Size from which further reads wait. Each thread that is reading can add its result.
-const MOST_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 32 << 20;
 
 /// The size of those values.
 pub(crate) struct Undelivered {
@@ -43,13 +43,13 @@ impl Undelivered {
     }
 
     pub(crate) fn wait_for_room(&self) {
-        let is_full = |bytes: &mut Option<usize>| *bytes >= Some(MOST_BYTES);
+        let is_full = |bytes: &mut Option<usize>| *bytes >= Some(MAX_BYTES);
         drop(self.delivered.wait_while(self.lock(), is_full));
     }
 
     /// Like [`Undelivered::wait_for_room`], for a single task.
     pub(crate) async fn room(&self) {
-        while *self.lock() >= Some(MOST_BYTES) {
+        while *self.lock() >= Some(MAX_BYTES) {
             self.for_task.notified().await;
         }
     }
@@ -82,7 +82,7 @@ mod tests {
         for stops in [false, true] {
             crate::sync::check(move || {
                 let (undelivered, may_read) = (Undelivered::new(), Arc::new(AtomicBool::new(false)));
-                let (_first, second) = (undelivered.add(MOST_BYTES - 1), undelivered.add(1));
+                let (_first, second) = (undelivered.add(MAX_BYTES - 1), undelivered.add(1));
                 let (of_reader, allowed) = (Arc::clone(&undelivered), Arc::clone(&may_read));
                 let reader = shuttle::thread::spawn(move || {
                     of_reader.wait_for_room();

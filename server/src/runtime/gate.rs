@@ -7,9 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use raftkv_replica::{Gate, Handshake};
 use tokio::sync::watch;
-
-use crate::internal::{Gate, Handshake};
 
 /// Longest wait of a call at a node that is about to serve. The replica ends that state earlier, unless it hangs.
 const LONGEST_OPENING: Duration = Duration::from_secs(5);
@@ -156,7 +155,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::internal::Outage;
+    use raftkv_replica::Outage;
 
     fn open() -> Arc<SharedGate> {
         let gate = Arc::new(SharedGate::default());

@@ -8,19 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_node::rights::Need;
 use raftkv_protocol::{Failure, Request, Response};
 use raftkv_raft::Time;
+use raftkv_replica::{Hop, Input, Patience, ReadOptions, Token};
+use raftkv_store::client::{Client, ClientKey};
 
 use super::occupancy::Occupancy;
 use super::pending::{Origin, Pending, Waiting};
 use crate::access::{Admitted, LeaseCheck, Users};
-use crate::client::{Client, ClientKey};
-use crate::internal::{Input, Patience, ReadOptions};
 use crate::load::Traced;
 use crate::metrics::{Asking, RequestKind};
 use crate::queues::{Clock, LocalEvents};
-use crate::replica::{Hop, Token};
-use crate::rights::Need;
 
 /// A received request.
 #[derive(Debug)]
@@ -215,7 +214,7 @@ fn size_bytes(request: &Request) -> usize {
         Request::Backup(_)
         | Request::Status
         | Request::Auth(_)
-        | Request::Roster(_)
+        | Request::MemberTable(_)
         | Request::NodeInfo
         | Request::RaiseClusterVersion
         | Request::Member(_)

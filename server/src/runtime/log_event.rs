@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use raftkv_log::membership::Membership;
 use raftkv_protocol::{Address, Member, NodeId, NodeName};
 use raftkv_raft::{StepDown, Transition};
+use raftkv_replica::{DiskProblem, LogEvent, SnapshotNumber};
 use tracing::{info, warn};
-
-use crate::membership::Membership;
-use crate::replica::{LogEvent, SnapshotNumber, Trouble};
 
 /// Writes log events. Remembers the names of the members, so that lines contain `node2` in place of an
 /// identity.
@@ -215,8 +214,8 @@ impl LogEventWriter {
             }
             LogEvent::SeeksRelief { trouble } => {
                 let reason = match trouble {
-                    Trouble::NoRoom => "this node's disk is nearly full, and another voter's is not",
-                    Trouble::DiskHangs => {
+                    DiskProblem::NoFreeSpace => "this node's disk is nearly full, and another voter's is not",
+                    DiskProblem::DiskHangs => {
                         "work on this node's disk hangs, while another voter's disk is working normally"
                     }
                 };

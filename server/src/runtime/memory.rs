@@ -4,7 +4,7 @@
 //! - **No deadlock:** calls that each hold a part could wait for each other, so one at a time may overdraw.
 //!   Requests and responses have half of the budget each, because a call keeps its request while it waits for
 //!   room for its response.
-//! - **Shares:** the client with the largest share waits first, and a reserve lets the others in ([`crate::shares`]).
+//! - **Shares:** the client with the largest share waits first, and a reserve lets the others in ([`raftkv_store::shares`]).
 //! - **No starvation:** small messages have room of their own, and a client's large ones begin in the order of their
 //!   arrival. While room is lacking, connections that hold some and make no progress are closed.
 //!
@@ -19,13 +19,12 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use raftkv_protocol::RangePage;
+use raftkv_store::client::ClientKey;
+use raftkv_store::shares::Shares;
 
+use crate::sync::{Mutex, MutexGuard, Notify};
 use ledger::{Claim, Ledger};
 use slow::CHECK_INTERVAL;
-
-use crate::client::ClientKey;
-use crate::shares::Shares;
-use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// Size up to which a message is not counted. The state of its call takes about as much.
 pub(crate) const UNCOUNTED_BYTES: usize = 4 << 10;
@@ -37,7 +36,7 @@ pub(crate) const STREAM_WINDOW_BYTES: u32 = (1 << 20) + (64 << 10);
 pub(crate) const WAITING_BYTES: u32 = 64 << 20;
 
 /// Size for which a waiting request counts at least, so that their number has a limit too.
-const LEAST_WAITING_BYTES: u32 = WAITING_BYTES / 512;
+const MIN_WAITING_BYTES: u32 = WAITING_BYTES / 512;
 
 /// Limit of the answers of writes that wait for room, without its reserve. They exist already, and cannot be made again.
 const WAITING_ANSWER_BYTES: u64 = 96 << 20;
@@ -126,7 +125,7 @@ impl Waiter {
     }
 
     fn body(budget: &MemoryBudget, arriving: u64) -> Result<Waiter, Crowded> {
-        let bytes = arriving.clamp(LEAST_WAITING_BYTES.into(), STREAM_WINDOW_BYTES.into());
+        let bytes = arriving.clamp(MIN_WAITING_BYTES.into(), STREAM_WINDOW_BYTES.into());
         Waiter::new(budget, Half::Requests, bytes, WAITING_BYTES.into()).ok_or(Crowded)
     }
 }

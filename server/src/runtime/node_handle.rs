@@ -11,6 +11,9 @@ use raftkv_protocol::{
     Command, ErrorCode, Failure, Grouping, Guard, Header, Request, Response, ScrubCommand, Top, WatchRequest,
     decode_command,
 };
+use raftkv_replica::{Hop, Patience};
+use raftkv_store::client::{Client, ClientKey};
+use raftkv_store::watch::ConnectionId;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
@@ -20,12 +23,8 @@ use super::reply_batch::Recipient;
 use super::request_queue::{Calls, PutError, RequestQueue, request_queue};
 use super::watch_set::WatchSet;
 use crate::access::{Admitted, LeaseCheck, Meter, NodeAccess};
-use crate::client::{Client, ClientKey};
-use crate::internal::Patience;
 use crate::metrics::Statistics;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::Hop;
-use crate::watch::ConnectionId;
 use crate::workers::{Delivery, Sink, WatchKey, WatchSender};
 
 /// A request from another thread.
@@ -411,7 +410,7 @@ impl Effect {
     fn of(request: &Request) -> Option<Effect> {
         match request {
             Request::Write(command) if !command.only_reads() => Some(Effect::Keys),
-            Request::Roster(roster) if roster.is_change() => Some(Effect::Members),
+            Request::MemberTable(roster) if roster.is_change() => Some(Effect::Members),
             Request::Member(_) => Some(Effect::Members),
             Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => Some(Effect::Status),
             _ => None,

@@ -18,8 +18,11 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use raftkv_node::data_directory::{fence, quarantine};
+use raftkv_node::jobs::Part;
 use raftkv_protocol::{Header, Response};
 use raftkv_raft::Time;
+use raftkv_replica::{Handled, Input, Output, Replica, Token};
 use tokio::time::Sleep;
 
 use self::reports::Reports;
@@ -31,13 +34,9 @@ use super::node_state::NodeState;
 use super::pending::Waiting;
 use super::reply_batch::ReplyBatch;
 use super::slow_log::SlowLog;
-use crate::data_directory::{fence, quarantine};
 use crate::error::ServerError;
-use crate::internal::{Handled, Input, Output, Replica};
-use crate::jobs::Part;
 use crate::metrics::{EventCounts, Requests, WorkStatistics};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent, WallClock, Work};
-use crate::replica::Token;
 use crate::transport::{Forward, ForwardLinks, NodeContext, PeerLinks, Probes};
 use crate::workers::{LogWorkers, SnapshotWorkers, StoreWorkers, WatchSender};
 
@@ -177,7 +176,7 @@ impl NodeLoop {
             if self
                 .node
                 .store()
-                .is_some_and(crate::store::Store::is_within_entry)
+                .is_some_and(raftkv_store::Store::is_within_entry)
             {
                 tokio::task::yield_now().await;
             }
@@ -368,7 +367,7 @@ impl NodeLoop {
             Output::SwitchStore(store) => self.snapshots.switch(store),
             Output::ReleaseAside { wanted_bytes } => self.snapshots.release_aside(wanted_bytes),
             Output::Recheck => self.snapshots.recheck(),
-            Output::Mend(job) => self.snapshots.mend(job, self.store.files().clone()),
+            Output::PartialRepair(job) => self.snapshots.mend(job, self.store.files().clone()),
             Output::Lookup { lookup, keys, ranges } => self.store.look_up(lookup, keys, ranges),
             Output::Record(events) => self.record(events),
             Output::ReadPage { job, .. } => self.store.ranges().read(job),
@@ -383,9 +382,9 @@ impl NodeLoop {
             Output::Seal { memtable, .. } => self.store.seal(memtable),
             Output::FlushMemtable {
                 immutable,
-                most_image_bytes,
+                max_image_bytes,
                 ..
-            } => self.store.flush_memtable(immutable, most_image_bytes),
+            } => self.store.flush_memtable(immutable, max_image_bytes),
             Output::Discard(released) => self.store.discard(released),
             Output::TrimHistory { oldest_kept } => self.trim_history(oldest_kept),
             Output::CutLog { keep_from } => self.log.cut(keep_from),

@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
+use raftkv_log::membership::FIRST_EPOCH;
 use raftkv_protocol::{AuthError, Header, MemberId, NodeId, Revision};
 use raftkv_raft::Term;
+use raftkv_replica::{PauseDetector, Restart};
+use raftkv_store::Store;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{SharedGate, Stop};
 use crate::access::{Admitted, Login, Users};
-use crate::internal::{PauseDetector, Restart};
-use crate::membership::FIRST_EPOCH;
 use crate::metrics::Refusals;
 use crate::queues::Clock;
-use crate::store::Store;
 use crate::transport::{NodeContext, Tunnels, members_that_need_users};
 
 /// The node's knowledge of a leader.
@@ -169,7 +169,7 @@ impl NodeState {
         *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner) = start;
     }
 
-    /// See [`Replica::local_watch_start`](crate::internal::Replica::local_watch_start). It is also `None` near the limit of
+    /// See [`Replica::local_watch_start`](raftkv_replica::Replica::local_watch_start). It is also `None` near the limit of
     /// watches.
     pub(crate) fn watch_start(&self) -> Option<Header> {
         *self.watch_start.lock().unwrap_or_else(PoisonError::into_inner)

@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 
 use raftkv_protocol::{ErrorCode, Failure, Lane, Request, Sender};
+use raftkv_replica::Token;
+use raftkv_store::client::Client;
+use raftkv_store::shares::{Shares, admits};
 
 use super::pending::Pending;
-use crate::client::Client;
-use crate::replica::Token;
-use crate::shares::{Shares, admits};
 
 /// The owner of a share.
 type Owner = (Sender, Lane);
@@ -56,9 +56,10 @@ impl Occupancy {
             // Probes do not wait.
             Request::Status | Request::NodeInfo => return Ok(None),
             Request::Write(command) => (command.sender(), command.effort().lane),
-            Request::Member(_) | Request::Roster(_) | Request::RaiseClusterVersion | Request::Lease(_) => {
-                (client.sender(), Lane::Control)
-            }
+            Request::Member(_)
+            | Request::MemberTable(_)
+            | Request::RaiseClusterVersion
+            | Request::Lease(_) => (client.sender(), Lane::Control),
             _ => (client.sender(), Lane::Data),
         };
         let cause = if !admits(requests, || self.requests.of(&owner), 1, self.max_requests) {

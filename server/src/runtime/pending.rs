@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use raftkv_node::rights::Need;
 use raftkv_protocol::{Guard, Response};
 use raftkv_raft::Time;
+use raftkv_replica::Token;
 
 use super::node_handle::Watcher;
 use super::reply_batch::{Recipient, ReplyBatch};
 use crate::load::Traced;
 use crate::metrics::Asking;
-use crate::replica::Token;
-use crate::rights::Need;
 
 /// Receiver of the answers of a request.
 #[derive(Debug)]
@@ -163,7 +163,7 @@ impl Pending {
 mod tests {
     use super::*;
     use crate::metrics::RequestKind;
-    use crate::replica::Hop;
+    use raftkv_replica::Hop;
 
     fn call() -> Waiting {
         Waiting {

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::{Arc, PoisonError};
 
 use raftkv_protocol::{Lane, Request, Response, Sender};
+use raftkv_store::shares::Shares;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::inbox::{Asked, Inbox};
@@ -17,7 +18,6 @@ use super::node_state::NodeState;
 use super::pending::Origin;
 use super::reply_batch::Recipient;
 use crate::access::Admitted;
-use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard, Notify};
 
 /// Limit of the queued requests, without its reserve. The node thread takes all of them at once, so a full queue means that
@@ -235,7 +235,7 @@ mod tests {
     use tokio::task::yield_now;
 
     use super::*;
-    use crate::client::Client;
+    use raftkv_store::client::Client;
 
     fn call() -> Call {
         let (answer, _) = tokio::sync::oneshot::channel();

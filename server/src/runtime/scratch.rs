@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
-use crate::disk::{free_bytes_of, is_full, other_limit};
+use raftkv_log::disk::{free_bytes_of, is_full, other_limit};
 
 /// Free space that temporary files leave above the reserve of the disk, in bytes. It exceeds the largest write.
 const MARGIN_BYTES: u64 = 16 << 20;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use raftkv_protocol::{Answer, Failure};
 use raftkv_raft::{RoleName, Time};
+use raftkv_replica::Replica;
+use raftkv_store::Store;
 
 use crate::config::SlowLogFlags;
-use crate::internal::Replica;
 use crate::load::{Progress, Route, Timeline, Traced, answer_load};
 use crate::logging::{BoundedLines, excerpt};
-use crate::store::Store;
 
 static LINES: BoundedLines = BoundedLines::new("slow calls");
 

@@ -6,11 +6,11 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use raftkv_protocol::{Failure, Request, RequestId, WatchControl, WatchRequest};
+use raftkv_store::watch::ConnectionId;
 use tokio::sync::{mpsc, oneshot};
 
 use super::NodeHandle;
 use crate::access::Admitted;
-use crate::watch::ConnectionId;
 use crate::workers::{Delivery, Received, Sink, UNLIMITED_CREDIT, WatchKey, WatchSender};
 
 /// Size of the received parts from which it is reported to the watch thread, once the queue is empty. Lagging
@@ -225,7 +225,7 @@ impl Drop for WatchSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::watch::HubSettings;
+    use raftkv_store::watch::HubSettings;
 
     #[test]
     fn unreported_parts_never_keep_a_lagging_watch_waiting() {

@@ -4,15 +4,15 @@ use std::error::Error;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::data_directory::identity::IdentityError;
-use crate::disk::{OTHER_LIMITS, SmallFileError, is_full};
+use raftkv_log::LogError;
+use raftkv_log::disk::{OTHER_LIMITS, SmallFileError, is_full};
+use raftkv_node::data_directory::identity::IdentityError;
+use raftkv_node::startup::store_of_base;
+use raftkv_store::base::damaged_table;
+use raftkv_store::history::store_of;
+use raftkv_store::{StoreError, StoreNumber, is_failed_read};
+
 use crate::error::ServerError;
-use crate::internal::is_failed_read;
-use crate::life::store_of_base;
-use crate::log::LogError;
-use crate::store::base::damaged_table;
-use crate::store::history::store_of;
-use crate::store::{StoreError, StoreNumber};
 
 const LOG: &str = "Current data is affected only if the entries there were not flushed yet";
 const STATE: &str = "Current data can be affected";

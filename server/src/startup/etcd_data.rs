@@ -1,14 +1,13 @@
 //! Recognises the files of etcd. A node that ignored them would serve an empty store in their place.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use raftkv_protocol::internal::shell_word;
+use raftkv_log::disk::DataDirectoryError;
+use raftkv_protocol::shell_word;
+use raftkv_replica::{Warning, WarningKind};
 
 use crate::config::ETCD_SUBDIRECTORY;
-use crate::disk::DataDirectoryError;
-use crate::replica::{Warning, WarningKind};
 
 /// Refuses a directory with data of etcd. One that also has a log of raftkv causes only a warning, because
 /// versions before 0.3 started in such directories.

@@ -6,8 +6,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::data_directory::fence;
-use crate::internal::Found;
+use raftkv_node::data_directory::fence;
+use raftkv_replica::Found;
+
 use crate::runtime::Stop;
 
 /// Interval between the checks of a fenced node for its file.

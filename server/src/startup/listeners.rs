@@ -6,6 +6,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 
+use raftkv_log::disk::DataDirectoryError;
 use raftkv_tls::ClientCertificates;
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -13,7 +14,6 @@ use super::ServerSettings;
 use super::storage::full_path;
 use crate::config::HostPort;
 use crate::config::endpoints::{Endpoint, Endpoints, SocketName};
-use crate::disk::DataDirectoryError;
 use crate::error::ServerError;
 use crate::http::{Bound, HttpSocket};
 use crate::transport::PortTls;

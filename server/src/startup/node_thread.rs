@@ -6,8 +6,11 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use raftkv_log::disk::RealDisk;
+use raftkv_node::startup::{RealDirectory, Recheck};
 use raftkv_protocol::{Header, Revision};
 use raftkv_raft::Time;
+use raftkv_replica::{Input, Replica, ReplicaSettings, Restart, Start, WarningKind};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
@@ -15,13 +18,9 @@ use tokio::task::{LocalSet, spawn_local};
 
 use super::storage::{Storage, full_path};
 use super::{ServerSettings, StorageSettings, etcd_data};
-use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::internal::{Input, Replica, ReplicaSettings, Restart, Start};
-use crate::life::{RealDirectory, Recheck};
 use crate::native::{self, ListenerContext, PeerContext};
 use crate::queues::{Clock, EventQueue, LocalEvents, LoopEvent};
-use crate::replica::WarningKind;
 use crate::runtime::{
     Calls, Inbox, Leaving, LogEventWriter, MemoryBudget, NodeHandle, NodeLoop, Parts, ReplyBatch, SlowLog,
     Stop,

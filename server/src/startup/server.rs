@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
+use raftkv_node::startup::{Left, Purpose};
 use raftkv_protocol::{Address, NodeId, Urls};
+use raftkv_replica::DataLoss;
 use tokio::sync::oneshot;
 
 use super::fence::StoredFence;
@@ -19,10 +21,8 @@ use crate::config::endpoints::{check_join, tcp_url};
 use crate::config::{Bounds, HostPort, NetworkSettings, RequestSettings};
 use crate::error::ServerError;
 use crate::http::{AllowedHosts, HttpPort, HttpServer, HttpSettings, HttpSocket, Served, UndoPlans};
-use crate::life::{Left, Purpose};
 use crate::logging::{check_system_clock, flush_logging};
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::DataLoss;
 use crate::runtime::{Leaving, MemoryBudget, NodeHandle, Stop, reply_batch};
 use crate::transport::{Exposure, FileBudget, Identity, NodeContext, PortTls, RESERVED, open_files};
 use crate::workers::wait_for_space;

@@ -5,16 +5,15 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use raftkv_log::LogConfig;
 use raftkv_protocol::{Address, Introduction, NodeId, NodeName, Urls};
+use raftkv_replica::{BOOTSTRAP_WAIT, HistoryDefaults, MemoryDefaults, ReplicaSettings, RetentionConfig};
+use raftkv_store::StoreConfig;
+use raftkv_store::base::BaseConfig;
 
 use crate::config::{
     Bounds, ConfigError, Flags, LoginFlags, NetworkSettings, RequestSettings, SlowLogFlags, default_data_dir,
 };
-use crate::internal::{FOUNDING_WAIT, ReplicaSettings};
-use crate::log::LogConfig;
-use crate::replica::{HistoryDefaults, MemoryDefaults, RetentionConfig};
-use crate::store::StoreConfig;
-use crate::store::base::BaseConfig;
 use crate::transport::{Identity, open_files};
 use crate::workers::{LogListener, page_readers};
 
@@ -81,7 +80,7 @@ impl ServerSettings {
         self.replica.contacts.clone_from(&self.network.contacts);
         // No cluster lists a port that the system has only just chosen.
         if self.network.listen().port != 0 {
-            self.replica.founding_wait = FOUNDING_WAIT;
+            self.replica.bootstrap_wait = BOOTSTRAP_WAIT;
         }
     }
 }
@@ -111,12 +110,12 @@ fn replica(flags: &Flags, name: NodeName, bounds: &Bounds) -> ReplicaSettings {
         http: None,
         peers: Vec::new(),
         heard: Vec::new(),
-        formed: None,
+        initialized: None,
     };
     let mut replica = ReplicaSettings {
         raft: flags.raft(),
         // The inbox applies the limit by shares, and needs its reserve.
-        max_pending_requests: crate::shares::ceiling(bounds.max_pending_requests as u64) as usize,
+        max_pending_requests: raftkv_store::shares::ceiling(bounds.max_pending_requests as u64) as usize,
         page_readers: page_readers(),
         leader_wait: bounds.leader_wait,
         store: flags.storage.store(),

@@ -5,9 +5,9 @@
 use std::fmt::Display;
 
 use raftkv_raft::LeaderLeases;
+use raftkv_replica::ReplicaSettings;
 
 use crate::config::Flags;
-use crate::internal::ReplicaSettings;
 
 /// The name and the value of each setting. The replica adds the access file.
 pub(super) fn of(replica: &ReplicaSettings, flags: &Flags) -> Vec<(String, String)> {

@@ -1,20 +1,19 @@
-//! Locks a real data directory, and opens it by the loop of [`crate::life`].
+//! Locks a real data directory, and opens it by the loop of [`raftkv_node::startup`].
 
 use std::path::{Path, PathBuf};
 
+use raftkv_log::Log;
+use raftkv_log::disk::RealDisk;
+use raftkv_log::membership::Membership;
+use raftkv_node::startup::{self, Directory, Left, Opened, Purpose, RealDirectory, Recheck};
 use raftkv_protocol::{Member, NodeId};
+use raftkv_replica::{Found, Origin, Restored};
+use raftkv_store::base::Base;
+use raftkv_store::history::History;
+use raftkv_store::{checkpoint_in, current_store};
 
 use super::{StorageSettings, etcd_data};
-use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::internal::Found;
-use crate::life::{self, Directory, Left, Opened, Purpose, RealDirectory, Recheck};
-use crate::log::Log;
-use crate::membership::Membership;
-use crate::replica::{Origin, Restored};
-use crate::store::base::Base;
-use crate::store::history::History;
-use crate::store::{current_store, flush_metadata_in};
 use crate::workers::StoreFiles;
 
 /// Content of the data directory; see [`Opened`].
@@ -117,7 +116,7 @@ impl Storage {
             .restored
             .as_ref()
             .and_then(|restored| restored.state.as_ref());
-        let bootstrap = state.and_then(|state| state.flush_metadata.bootstrap.as_ref());
+        let bootstrap = state.and_then(|state| state.checkpoint.bootstrap.as_ref());
         let bootstrap = bootstrap.and_then(|bootstrap| Membership::decode(&bootstrap.payload).ok());
         let removed = bootstrap.into_iter().flat_map(|bootstrap| bootstrap.removed);
         removed.map(|tombstone| tombstone.identity).collect()
@@ -142,14 +141,14 @@ pub(crate) fn open_on(
     disk: &RealDisk,
     occasion: Occasion,
 ) -> Result<Storage, ServerError> {
-    let settings = life::Settings {
+    let settings = startup::Settings {
         name: config.name.clone(),
         log: config.log,
         purpose: occasion.purpose,
         has_contacts: occasion.has_contacts,
     };
     let fresh = NodeId(getrandom::u64().map_err(ServerError::Randomness)?);
-    let opened = life::start(&directory(config, disk), &settings, occasion.left, fresh);
+    let opened = startup::start(&directory(config, disk), &settings, occasion.left, fresh);
     Storage::new(
         config,
         opened.map_err(|fault| ServerError::of(&config.data_dir, fault))?,
@@ -179,7 +178,7 @@ pub(crate) fn open_current_store(
         });
     }
     let base = directory.open_base(number)?;
-    let flushed = flush_metadata_in(&base.view()?)?;
+    let flushed = checkpoint_in(&base.view()?)?;
     let (history, _) = History::open_or_repair(disk.clone(), number, flushed.as_ref())?;
     Ok(StoreFiles {
         number,

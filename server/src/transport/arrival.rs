@@ -8,8 +8,7 @@
 //! with an empty disk, or a second cluster at a member's address learns of its situation. A connection to a
 //! node with this node's own identity carries only those from which a copy and its original learn of each other.
 
-use raftkv_protocol::internal::{NodeMessage, Occasion};
-use raftkv_protocol::{MembershipMessage, NodeId, PeerMessage, RejoinMessage};
+use raftkv_protocol::{MembershipMessage, NodeId, NodeMessage, Occasion, PeerMessage, RejoinMessage};
 use thiserror::Error;
 
 /// Number of reviews within which a message has to name the reached node. They cover the interval between the
@@ -58,12 +57,12 @@ impl Arrival {
     pub(super) fn admits(&mut self, message: &PeerMessage) -> bool {
         if self.is_own_identity {
             return match message {
-                PeerMessage::Membership(MembershipMessage::Present(_)) => true,
+                PeerMessage::Membership(MembershipMessage::Announce(_)) => true,
                 PeerMessage::Membership(MembershipMessage::MembershipStatus(reply)) => {
                     reply.to == self.reached
                 }
-                PeerMessage::Node(NodeMessage::Statement(statement)) => {
-                    matches!(statement.occasion, Occasion::Announces(_))
+                PeerMessage::Node(NodeMessage::NodeReport(node_report)) => {
+                    matches!(node_report.occasion, Occasion::Announces(_))
                 }
                 PeerMessage::Node(NodeMessage::Original { .. } | NodeMessage::Copy(_)) => true,
                 _ => false,
@@ -109,7 +108,7 @@ pub(crate) fn receiver(message: &PeerMessage) -> Option<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{ClusterId, GroupId, RaftBody, RaftMessage, RoomReport};
+    use raftkv_protocol::{ClusterId, FreeSpaceReport, GroupId, RaftBody, RaftMessage};
 
     use super::*;
 
@@ -132,7 +131,7 @@ mod tests {
     }
 
     fn announcement() -> PeerMessage {
-        PeerMessage::Membership(MembershipMessage::Room(RoomReport {
+        PeerMessage::Membership(MembershipMessage::FreeSpace(FreeSpaceReport {
             cluster: ClusterId(1),
             identity: NodeId(1),
             is_low: false,

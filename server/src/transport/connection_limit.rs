@@ -1,4 +1,4 @@
-//! The connection limit of a port, which clients share by the rule of [`crate::shares`].
+//! The connection limit of a port, which clients share by the rule of [`raftkv_store::shares`].
 //!
 //! A client is known only after its handshake or first request. So a connection above the limit begins in one of
 //! [`RESERVED`] further slots, and [claims](Place::claim) a regular one when its client is known. The connection
@@ -17,12 +17,12 @@ use std::net::IpAddr;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
+use raftkv_store::client::{Client, ClientKey};
+use raftkv_store::shares::Shares;
 use tokio::task::AbortHandle;
 
 use super::{FileBudget, FilePermit};
 use crate::access::{Caller, Login};
-use crate::client::{Client, ClientKey};
-use crate::shares::Shares;
 use crate::sync::{Mutex, MutexGuard};
 
 /// Number of slots of each port beyond its limit.
@@ -63,7 +63,7 @@ pub(crate) struct ConnectionLimit(Arc<Shared>);
 struct Shared {
     /// Name of the port in the log.
     port: &'static str,
-    most: usize,
+    max: usize,
     /// The open files that the connections of all ports share.
     files: FileBudget,
     /// Locked when a connection begins, ends or changes its client.
@@ -129,10 +129,10 @@ pub(crate) struct Place {
 }
 
 impl ConnectionLimit {
-    pub(crate) fn new(port: &'static str, most: usize, files: FileBudget) -> ConnectionLimit {
+    pub(crate) fn new(port: &'static str, max: usize, files: FileBudget) -> ConnectionLimit {
         ConnectionLimit(Arc::new(Shared {
             port,
-            most,
+            max,
             files,
             table: Mutex::default(),
         }))
@@ -184,7 +184,7 @@ impl ConnectionLimit {
     }
 
     fn free_file(&self, table: &Table) -> Option<FilePermit> {
-        (table.regular.entries.len() < self.0.most).then(|| self.0.files.take())?
+        (table.regular.entries.len() < self.0.max).then(|| self.0.files.take())?
     }
 
     fn warn(&self, table: &mut Table, now: Instant) {
@@ -382,20 +382,20 @@ impl Pool {
         own.next().map(|(_, number)| *number)
     }
 
-    /// Closes a regular connection for one of `newcomer`, by the rule of this module.
-    fn make_room(&mut self, newcomer: &ClientKey, now: Instant) -> Option<FilePermit> {
+    /// Closes a regular connection for one of `new_node`, by the rule of this module.
+    fn make_room(&mut self, new_node: &ClientKey, now: Instant) -> Option<FilePermit> {
         // The only connection of an address may be about to log in.
         let is_old = |number| now.saturating_duration_since(self.entries[&number].began) >= SPARED;
         let has_had_time =
             |(owner, held): &(&ClientKey, u64)| *held > 1 || self.oldest_of(owner).is_some_and(is_old);
-        let without_login = is_named(newcomer).then(|| self.anonymous.largest()).flatten();
+        let without_login = is_named(new_node).then(|| self.anonymous.largest()).flatten();
         let larger = without_login.filter(has_had_time).map(|(owner, _)| owner);
-        let larger = larger.or_else(|| self.shares(newcomer).gives_way_to(newcomer, 1));
-        let own = self.share(newcomer);
+        let larger = larger.or_else(|| self.shares(new_node).gives_way_to(new_node, 1));
+        let own = self.share(new_node);
         let may_lose = |owner: &ClientKey, usage: &dyn Usage| match larger {
             Some(larger) => owner == larger,
             None if usage.returns_at_once() => false,
-            None => (is_named(newcomer) || !is_named(owner)) && self.share(owner) >= own,
+            None => (is_named(new_node) || !is_named(owner)) && self.share(owner) >= own,
         };
         // A search costs less than an ordered list, which each request would have to update.
         let idle = self.may_idle.iter().filter_map(|number| {
@@ -411,8 +411,8 @@ impl Pool {
 
     /// The connection of the reserve that gives way to a new one: the oldest of a larger share, or else of an equal
     /// one. A new connection is never refused instead, because it may be that of an administrator.
-    fn victim_in_reserve(&self, newcomer: &ClientKey) -> Option<u64> {
-        let (own, (largest, held)) = (self.share(newcomer), self.largest()?);
+    fn victim_in_reserve(&self, new_node: &ClientKey) -> Option<u64> {
+        let (own, (largest, held)) = (self.share(new_node), self.largest()?);
         if held > own + 1 {
             return self.oldest_of(largest);
         }

@@ -13,6 +13,7 @@ use raftkv_protocol::{
     Address, ConnectionContext, NodeId, Request, RequestId, decode_response, encode_request,
 };
 use raftkv_raft::Time;
+use raftkv_replica::{ForwardOutcome, Input, Token};
 use raftkv_tls::{Flushed, Stream};
 use tokio::sync::Notify;
 
@@ -20,9 +21,7 @@ use super::dial::{Dialer, Dialled};
 use super::handshake::{self, Incoming};
 use super::links::{self, Links};
 use super::socket::{self, Read};
-use crate::internal::Input;
 use crate::queues::{Clock, LocalEvents, Undelivered};
-use crate::replica::{ForwardOutcome, Token};
 
 /// Maximum size of unsent requests. Beyond it the leader does not keep up, and clients receive an error.
 const MAX_UNSENT_BYTES: usize = 16 << 20;

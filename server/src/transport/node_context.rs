@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use raftkv_log::membership::{FIRST_EPOCH, Membership};
 use raftkv_protocol::{
     Address, AdmittedSizes, Answer, Availability, ClusterId, HistoryEpoch, Limits, Member, NodeId, NodeName,
     Response, Speaker,
@@ -16,7 +17,6 @@ use super::port_tls::PortTls;
 use super::tls::Tls;
 use crate::access::{AccessFile, Users};
 use crate::config::{Bounds, ConfigError, RequestSettings};
-use crate::membership::{FIRST_EPOCH, Membership};
 
 /// Maximum number of nodes whose address is remembered; no cluster has that many.
 const MAX_KNOWN_PEERS: usize = 256;

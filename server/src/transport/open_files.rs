@@ -15,26 +15,26 @@ use crate::sync::AtomicUsize;
 use crate::system;
 
 /// Minimum number of clients' connections, even if the limit is lower than any node needs.
-const LEAST_FOR_CLIENTS: usize = 16;
+const MIN_FOR_CLIENTS: usize = 16;
 
 /// Number of files that the node keeps for itself, if that is at most half of the limit.
-const LEAST_FOR_NODE: usize = 1536;
+const MIN_FOR_NODE: usize = 1536;
 
 /// Number of connections that one port leaves to the others.
 const LEFT_TO_OTHERS: usize = 192;
 
 /// Upper limit of the fixed slots of all ports.
-const MOST_FIXED: usize = 256;
+const MAX_FIXED: usize = 256;
 
 /// Limit of open files with which a port can have this number of connections.
 pub(crate) fn needed_for(connections: usize) -> usize {
-    let for_listeners = connections + LEFT_TO_OTHERS + MOST_FIXED;
-    for_listeners + LEAST_FOR_NODE.max(for_listeners.div_ceil(15))
+    let for_listeners = connections + LEFT_TO_OTHERS + MAX_FIXED;
+    for_listeners + MIN_FOR_NODE.max(for_listeners.div_ceil(15))
 }
 
 /// The node's part of a limit: a sixteenth, but more of a low limit.
 fn for_node(limit: usize) -> usize {
-    (limit / 16).max(LEAST_FOR_NODE.min(limit / 2))
+    (limit / 16).max(MIN_FOR_NODE.min(limit / 2))
 }
 
 /// Raises the limit to the maximum that the system allows. Most systems start with 1024, which a thousand
@@ -42,7 +42,7 @@ fn for_node(limit: usize) -> usize {
 pub(crate) fn raise_limit() {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit {
-        current: system::most_open_files(),
+        current: system::max_open_files(),
         maximum: limit.maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
@@ -52,7 +52,7 @@ pub(crate) fn raise_limit() {
 
 /// Number of files up to which history can exceed its default limits, after [`raise_limit`]; `None`: any.
 pub(crate) fn for_history() -> Option<u64> {
-    let limit = system::most_open_files()?;
+    let limit = system::max_open_files()?;
     Some(for_node(usize::try_from(limit).ok()?) as u64 / 2)
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct FileBudget(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    most: usize,
+    max: usize,
     taken: AtomicUsize,
 }
 
@@ -82,25 +82,25 @@ impl FileBudget {
         FileBudget::new(
             (limit - for_node(limit))
                 .saturating_sub(fixed_places)
-                .max(LEAST_FOR_CLIENTS),
+                .max(MIN_FOR_CLIENTS),
         )
     }
 
-    /// Creates a budget of `most` files.
-    pub(crate) fn new(most: usize) -> FileBudget {
+    /// Creates a budget of `max` files.
+    pub(crate) fn new(max: usize) -> FileBudget {
         let taken = AtomicUsize::new(0);
-        FileBudget(Arc::new(Shared { most, taken }))
+        FileBudget(Arc::new(Shared { max, taken }))
     }
 
     /// Connection limit of a port that requests `wanted`: a flood on one port leaves a quarter of the budget to
     /// the others, up to [`LEFT_TO_OTHERS`].
     pub(crate) fn share(&self, wanted: usize) -> usize {
-        wanted.min(self.0.most - (self.0.most / 4).min(LEFT_TO_OTHERS))
+        wanted.min(self.0.max - (self.0.max / 4).min(LEFT_TO_OTHERS))
     }
 
     /// Takes a file from the budget; `None`: it is exhausted.
     pub(crate) fn take(&self) -> Option<FilePermit> {
-        let one_more = |taken| (taken < self.0.most).then_some(taken + 1);
+        let one_more = |taken| (taken < self.0.max).then_some(taken + 1);
         let taken = self
             .0
             .taken
@@ -127,15 +127,15 @@ mod tests {
 
     #[test]
     fn the_files_of_the_node_are_never_given_to_listeners() {
-        let most = |limit, fixed| FileBudget::within(limit, fixed).0.most;
-        assert_eq!(most(1024, 128), 384);
-        assert_eq!(most(100, 128), LEAST_FOR_CLIENTS);
-        assert!(most(usize::MAX, 128) > 1 << 20);
+        let max = |limit, fixed| FileBudget::within(limit, fixed).0.max;
+        assert_eq!(max(1024, 128), 384);
+        assert_eq!(max(100, 128), MIN_FOR_CLIENTS);
+        assert!(max(usize::MAX, 128) > 1 << 20);
     }
 
     #[test]
     fn connections_follow_the_limit() {
-        let of_port = |limit| FileBudget::within(limit, MOST_FIXED).share(usize::MAX);
+        let of_port = |limit| FileBudget::within(limit, MAX_FIXED).share(usize::MAX);
         assert_eq!([1024, 20_000, 524_288].map(of_port), [192, 18_016, 491_072]);
         for wanted in [1, 20_000, 1_000_000] {
             assert!(of_port(needed_for(wanted)) >= wanted);

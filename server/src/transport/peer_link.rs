@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use raftkv_protocol::{Address, PeerMessage, encode_peer};
+use raftkv_replica::Input;
 use raftkv_tls::{Flushed, Stream};
 use tokio::sync::Notify;
 
@@ -19,7 +20,6 @@ use super::handshake::{self, HandshakeError};
 use super::links::{self, Links};
 use super::peer_queue::PeerQueue;
 use super::socket::{self, Read, ReadBuffer};
-use crate::internal::Input;
 use crate::metrics::PeerTraffic;
 use crate::queues::LocalEvents;
 
@@ -368,7 +368,7 @@ async fn read_nothing(stream: &Stream, mut buffer: ReadBuffer) -> io::Error {
 pub(super) mod tests {
     use std::sync::Arc;
 
-    use raftkv_protocol::internal::NodeMessage;
+    use raftkv_protocol::NodeMessage;
     use tokio::net::{TcpListener, TcpSocket};
 
     use super::*;

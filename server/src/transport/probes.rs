@@ -1,4 +1,4 @@
-//! Finds out whether silent members run, by a handshake with each. `replica/peers/reachability.rs` selects the members and
+//! Finds out whether silent members run, by a handshake with each. `replica/membership/reachability.rs` selects the members and
 //! judges the results.
 
 use std::cell::RefCell;

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::Path;
 
+use raftkv_log::disk::DataDirectoryError;
 use raftkv_tls::mint;
 
 use crate::config::SelfSigned;
-use crate::disk::DataDirectoryError;
 
 /// Creates the files, unless both exist. Clients may have a copy of the certificate, so it stays after its expiry.
 pub(super) fn provide(files: &SelfSigned) -> Result<(), DataDirectoryError> {

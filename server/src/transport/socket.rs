@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 const LARGEST_READ_BYTES: usize = 256 << 10;
 
 /// A new block is allocated when the old one has room for less than this fraction of the next read.
-const LEAST_SPARE: usize = 4;
+const MIN_SPARE: usize = 4;
 
 /// An empty buffer larger than this is freed, so that one large frame does not occupy megabytes for ever.
 const KEPT_BUFFER_BYTES: usize = 1 << 20;
@@ -70,7 +70,7 @@ impl ReadBuffer {
         // With a block for each read, a put by a single client took 1,074 instead of 276 us of CPU on three
         // nodes.
         let spare = self.bytes.capacity() - self.bytes.len();
-        if spare < self.next_read.bytes() / LEAST_SPARE {
+        if spare < self.next_read.bytes() / MIN_SPARE {
             self.bytes.reserve(self.next_read.bytes());
         }
     }
@@ -164,7 +164,7 @@ mod tests {
     fn small_pieces_that_are_kept_share_their_blocks() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let blocks = runtime.expect("a runtime").block_on(blocks_of(2_000, 400));
-        let least = (2_000 * 400) / LARGEST_READ_BYTES;
-        assert!(blocks.expect("loopback works") <= 2 * (least + 1));
+        let min = (2_000 * 400) / LARGEST_READ_BYTES;
+        assert!(blocks.expect("loopback works") <= 2 * (min + 1));
     }
 }

@@ -8,8 +8,9 @@ use std::sync::{Mutex, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use raftkv_protocol::{
-    Address, Answer, ClusterId, ConnectionContext, HandshakeReply, Hello, Member, MemberList, NodeId,
-    Request, RequestId, RosterRequest, Speaker, Status, Welcome, decode_response, encode_request,
+    Address, Answer, ClusterId, ConnectionContext, HandshakeReply, Hello, Member, MemberList,
+    MemberTableRequest, NodeId, Request, RequestId, Speaker, Status, Welcome, decode_response,
+    encode_request,
 };
 use raftkv_tls::{Addresses, HttpAnswer, Stream};
 use tokio::net::TcpStream;
@@ -107,9 +108,9 @@ fn stranger(tls: Option<&Tls>) -> Hello {
 /// Returns the members and reservations that the node at an address knows. The caller limits the time.
 pub(crate) async fn members(address: &Address, tls: Option<&Tls>) -> io::Result<MemberList> {
     let call = call(address, None, tls, &stranger(tls)).await?;
-    let request = Request::Roster(RosterRequest::List.into());
+    let request = Request::MemberTable(MemberTableRequest::List.into());
     match call.ask(&request).await? {
-        Answer::Roster(list) => (*list).map_err(io::Error::other),
+        Answer::MemberTable(list) => (*list).map_err(io::Error::other),
         _ => Err(io::Error::other("the answer is not a list of members")),
     }
 }

@@ -6,18 +6,19 @@ use std::ops::ControlFlow;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use raftkv_log::LogReader;
+use raftkv_log::disk::RealDisk;
+use raftkv_store::base::Base;
+use raftkv_store::{MemtableNumber, StoreError};
+
 use super::store_workers::StoreFiles;
-use crate::disk::RealDisk;
-use crate::log::LogReader;
 use crate::queues::{EventQueue, LoopEvent};
-use crate::store::base::Base;
-use crate::store::{MemtableNumber, StoreError};
 
 /// Rate at which the scrub verifies immutable files.
 const CHECKED_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// Duration of work after a start from which a pause of the same length follows.
-const LEAST_PAUSE: Duration = Duration::from_millis(5);
+const MIN_PAUSE: Duration = Duration::from_millis(5);
 
 pub(super) enum Check {
     AfterStart,
@@ -69,7 +70,7 @@ fn after_start(files: &StoreFiles, jobs: &mut Jobs<'_>) -> Result<(), StoreError
     let mut since = Instant::now();
     let mut rest = |_| {
         let worked = since.elapsed();
-        if worked >= LEAST_PAUSE {
+        if worked >= MIN_PAUSE {
             jobs.pause(worked)?;
             since = Instant::now();
         }

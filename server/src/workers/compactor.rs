@@ -6,15 +6,16 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use raftkv_log::disk::RealDisk;
+use raftkv_store::base::{Base, Collection, CompactionStep, LsmBase, Pace, TombstoneCompaction};
+use raftkv_store::history::History;
+use raftkv_store::{MigrationStep, StoreError, ValueMigration};
+
 use super::store_workers::tell_tombstones;
-use crate::disk::RealDisk;
 use crate::queues::{EventQueue, LoopEvent, Work};
-use crate::store::base::{Base, Collection, CompactionStep, LsmBase, Pace, TombstoneCompaction};
-use crate::store::history::History;
-use crate::store::{MigrationStep, StoreError, ValueMigration};
 
 /// Number of waiting tables at which a compaction of tombstones stops, because it delays other compactions.
-const MOST_WAITING_TABLES: usize = 16;
+const MAX_WAITING_TABLES: usize = 16;
 
 /// Number of waiting tables at which work on value files is interrupted by a compaction. Each of its steps adds
 /// one, and a compaction after each would rewrite the tables that a migration is about to empty.
@@ -103,7 +104,7 @@ impl Compactor {
             }
         }
         let is_full = self.level_not_before.is_some();
-        let is_full = self.drop_tombstones(event_queue)? == TombstoneCompaction::NoRoom || is_full;
+        let is_full = self.drop_tombstones(event_queue)? == TombstoneCompaction::NoFreeSpace || is_full;
         if is_full {
             self.tell_no_room();
         }
@@ -136,7 +137,7 @@ impl Compactor {
             }
             let migrated = self.migrate()?;
             if collected != Collection::Done && migrated != MigrationStep::Continues {
-                let waits = matches!(migrated, MigrationStep::NoRoom | MigrationStep::NeedsMerge);
+                let waits = matches!(migrated, MigrationStep::NoFreeSpace | MigrationStep::NeedsMerge);
                 return Ok(match waits || collected == Collection::Postponed {
                     true => ControlFlow::Break(()),
                     false => ControlFlow::Continue(()),
@@ -157,7 +158,7 @@ impl Compactor {
         let step = self
             .migration
             .step(base, |moved| base.has_room_to_separate(moved))?;
-        if step == MigrationStep::NoRoom && std::mem::take(&mut self.has_room) {
+        if step == MigrationStep::NoFreeSpace && std::mem::take(&mut self.has_room) {
             tracing::warn!(
                 needed_bytes = base.size_bytes(),
                 "not enough disk space to move large values out of the tables; it will be retried later"
@@ -199,7 +200,7 @@ impl Compactor {
         let took = began.elapsed();
         self.not_before = match compacted {
             TombstoneCompaction::Done | TombstoneCompaction::NotDue => None,
-            TombstoneCompaction::NoRoom => Some(Instant::now() + took),
+            TombstoneCompaction::NoFreeSpace => Some(Instant::now() + took),
             TombstoneCompaction::GaveWay => Some(Instant::now() + RETRY_AFTER + took * 10),
         };
         if compacted == TombstoneCompaction::Done {
@@ -226,7 +227,7 @@ impl Compactor {
 fn half_the_time(base: LsmBase, owner: Weak<impl Send + Sync + 'static>) -> Arc<Pace> {
     let worked_since = Mutex::new(None::<Instant>);
     Arc::new(move |_| {
-        if owner.strong_count() == 0 || base.waiting_tables() >= MOST_WAITING_TABLES {
+        if owner.strong_count() == 0 || base.waiting_tables() >= MAX_WAITING_TABLES {
             return ControlFlow::Break(());
         }
         let mut worked_since = worked_since.lock().unwrap_or_else(PoisonError::into_inner);
@@ -247,11 +248,10 @@ mod tests {
     use raftkv_raft::{EntryId, Index, Term};
 
     use super::*;
-    use crate::membership::Membership;
-    use crate::store::base::{BaseConfig, Row};
-    use crate::store::{
-        FlushMetadata, Lineage, MemtableNumber, Slot, Stored, StoredConfiguration, record_in,
-        rewrite_flush_metadata,
+    use raftkv_log::membership::Membership;
+    use raftkv_store::base::{BaseConfig, Row};
+    use raftkv_store::{
+        Checkpoint, Lineage, MemtableNumber, Slot, Stored, StoredConfiguration, record_in, rewrite_checkpoint,
     };
 
     const ROWS: u32 = 1000;
@@ -289,13 +289,13 @@ mod tests {
         assert!(tables_bytes(directory.path()) < full_bytes / 10);
     }
 
-    fn flushed_at(version: ClusterVersion) -> FlushMetadata {
+    fn flushed_at(version: ClusterVersion) -> Checkpoint {
         let id = EntryId {
             term: Term(1),
             index: Index::FIRST,
         };
         let payload = Membership::of(ClusterId(1), Vec::new()).encode_at(version);
-        FlushMetadata {
+        Checkpoint {
             memtable: MemtableNumber(1),
             applied: id,
             revision: Revision(2),
@@ -339,7 +339,7 @@ mod tests {
                 ..BaseConfig::default()
             };
             let base = LsmBase::open(directory.path(), &config).expect("the store");
-            rewrite_flush_metadata(&base, &flushed_at(version)).expect("the disk has room");
+            rewrite_checkpoint(&base, &flushed_at(version)).expect("the disk has room");
             let next = Compactor::new(base.clone(), &owner).work(&EventQueue::default());
             assert_eq!(
                 next.expect("the disk works").is_some(),

@@ -6,10 +6,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::disk::free_bytes_of;
+use raftkv_log::disk::free_bytes_of;
 
 /// Space for the identity, an empty store and the first file of the log. With these the node reports its disk like any member.
-const LEAST_BYTES: u64 = 2 << 20;
+const MIN_BYTES: u64 = 2 << 20;
 
 /// Interval between two measurements.
 const INTERVAL: Duration = Duration::from_millis(200);
@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// Returns when `directory` has a log, or space for one. The directory need not exist.
 pub(crate) fn wait_for_space(directory: &Path) {
     let mut has_warned = false;
-    while let Some(free_bytes) = free_bytes(directory).filter(|bytes| *bytes < LEAST_BYTES)
+    while let Some(free_bytes) = free_bytes(directory).filter(|bytes| *bytes < MIN_BYTES)
         && !has_log(directory)
     {
         if !std::mem::replace(&mut has_warned, true) {

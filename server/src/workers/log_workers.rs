@@ -6,17 +6,16 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use raftkv_log::disk::{RealDisk, SmallFileError};
+use raftkv_log::{Log, LogConfig, LogOwner, LogReader, LogReport, LogThread};
+use raftkv_node::jobs;
 use raftkv_protocol::{ClusterId, NodeId};
 use raftkv_raft::{Entry, Fetch, HardState, Index, Install, Write};
+use raftkv_replica::Input;
 
 use super::first_files::wait_for_space;
 use super::panic_guard::PanicGuard;
-
-use crate::disk::{RealDisk, SmallFileError};
 use crate::error::ServerError;
-use crate::internal::Input;
-use crate::jobs;
-use crate::log::{Log, LogConfig, LogOwner, LogReader, LogReport, LogThread};
 use crate::queues::{EventQueue, LoopEvent};
 
 /// Settings that the threads need from the start.
@@ -219,8 +218,8 @@ mod tests {
     use raftkv_raft::{EntryId, FetchPurpose, Index, Term};
 
     use super::*;
-    use crate::membership::Membership;
-    use crate::recovery::configuration_at;
+    use raftkv_log::membership::Membership;
+    use raftkv_node::recovery::configuration_at;
 
     fn bootstrap() -> Entry {
         let id = EntryId {

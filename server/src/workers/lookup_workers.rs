@@ -9,18 +9,17 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftkv_replica::{Input, LookupNumber};
+use raftkv_store::base::{Base, BaseView};
+use raftkv_store::{BaseRecords, LOOKUP_BYTES, ScanFound, ScanParams, StoreError};
 
 use super::pool::{Pool, Queue};
 use crate::error::ServerError;
-use crate::internal::Input;
 use crate::queues::{EventQueue, LoopEvent, Undelivered};
-use crate::replica::LookupNumber;
-use crate::store::base::{Base, BaseView};
-use crate::store::{BaseRecords, LOOKUP_BYTES, ScanFound, ScanWanted, StoreError};
 use crate::sync::Mutex;
 
 /// Maximum number of parallel reads. It follows the queues of disks, not the number of cores.
-const MOST_THREADS: usize = 32;
+const MAX_THREADS: usize = 32;
 
 /// Time for one key from which its read counts as a read from the disk.
 const SLOW_READ: Duration = Duration::from_micros(80);
@@ -35,7 +34,7 @@ enum LookupJob<V> {
     Whole {
         lookup: LookupNumber,
         keys: Vec<Bytes>,
-        ranges: Option<Box<ScanWanted>>,
+        ranges: Option<Box<ScanParams>>,
     },
     Part(Arc<Split<V>>, usize),
 }
@@ -86,7 +85,7 @@ impl<V: BaseView> LookupWorkers<V> {
         let of_threads = Arc::clone(&undelivered);
         let (pool, thread) = Pool::start(
             "lookup",
-            MOST_THREADS,
+            MAX_THREADS,
             event_queue,
             move |job, queue, event_queue| {
                 of_threads.wait_for_room();
@@ -97,7 +96,11 @@ impl<V: BaseView> LookupWorkers<V> {
                 // The ranges of a transaction can have about as many values as a lookup of keys.
                 let of_ranges = matches!(
                     found.ranges,
-                    Some(ScanFound::Ranges(_) | ScanFound::Receipts(_) | ScanFound::Outlines(_, Some(_)))
+                    Some(
+                        ScanFound::Ranges(_)
+                            | ScanFound::CachedResponses(_)
+                            | ScanFound::Outlines(_, Some(_))
+                    )
                 );
                 let bytes = records.map(|record| record.value.len()).sum::<usize>()
                     + usize::from(of_ranges) * LOOKUP_BYTES;
@@ -113,7 +116,7 @@ impl<V: BaseView> LookupWorkers<V> {
         Ok((LookupWorkers(pool, undelivered), thread))
     }
 
-    pub(super) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanWanted>>) {
+    pub(super) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanParams>>) {
         self.0.push(LookupJob::Whole { lookup, keys, ranges });
     }
 }
@@ -138,7 +141,7 @@ impl<B: Base> Reader<B> {
                 if keys.len() < 2 || self.slow_reads.load(Ordering::Relaxed) < SLOW_READS_TO_SPLIT {
                     return Ok(Some((lookup, self.read(&view, &keys, ranges, LOOKUP_BYTES)?)));
                 }
-                let keys_per_part = keys.len().div_ceil(MOST_THREADS);
+                let keys_per_part = keys.len().div_ceil(MAX_THREADS);
                 let parts = keys.len().div_ceil(keys_per_part);
                 let split = Arc::new(Split {
                     lookup,
@@ -167,7 +170,7 @@ impl<B: Base> Reader<B> {
         &self,
         view: &B::View,
         keys: &[Bytes],
-        ranges: Option<Box<ScanWanted>>,
+        ranges: Option<Box<ScanParams>>,
         room_bytes: usize,
     ) -> Result<BaseRecords, StoreError> {
         let (began, has_only_keys) = (Instant::now(), ranges.is_none() && !keys.is_empty());
@@ -192,7 +195,7 @@ mod tests {
     use std::sync::Barrier;
 
     use super::*;
-    use crate::store::base::{Row, RowAndTombstoneIter};
+    use raftkv_store::base::{Row, RowAndTombstoneIter};
 
     const PARALLEL: usize = 8;
 

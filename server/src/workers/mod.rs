@@ -1,5 +1,5 @@
 //! Threads that may wait for a disk, so that the event loop never does. Each has a queue of jobs, and reports
-//! to the event loop through [`EventQueue`](crate::queues::EventQueue). The work itself is in [`crate::jobs`].
+//! to the event loop through [`EventQueue`](crate::queues::EventQueue). The work itself is in [`raftkv_node::jobs`].
 //!
 //! ```text
 //! log_workers.rs       write, read and create the Raft log

@@ -5,11 +5,12 @@ use std::collections::VecDeque;
 use std::sync::{Arc, PoisonError};
 use std::thread::{JoinHandle, Scope};
 
+use raftkv_store::StoreError;
+
 use super::panic_guard::PanicGuard;
 use super::store_workers::worker;
 use crate::error::ServerError;
 use crate::queues::EventQueue;
-use crate::store::StoreError;
 use crate::sync::{Condvar, Mutex, MutexGuard};
 
 struct Waiting<J> {
@@ -50,12 +51,12 @@ impl<J> Queue<J> {
 
     /// Waits for a job. The flag tells the caller to start one more thread. Returns `None` when the pool is closed
     /// and has no jobs left.
-    fn take(&self, most_threads: usize) -> Option<(J, bool)> {
+    fn take(&self, max_threads: usize) -> Option<(J, bool)> {
         let is_empty = |waiting: &mut Waiting<J>| waiting.jobs.is_empty() && !waiting.is_closed;
         let waiting = self.changed.wait_while(self.lock(), is_empty);
         let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
         let job = waiting.jobs.pop_front()?;
-        let grows = waiting.idle == 1 && waiting.threads < most_threads;
+        let grows = waiting.idle == 1 && waiting.threads < max_threads;
         match grows {
             // The new thread is idle in the place of this one.
             true => waiting.threads += 1,
@@ -73,7 +74,7 @@ impl<J: Send + 'static> Pool<J> {
     /// returns an error, the node repairs the store or stops.
     pub(super) fn start(
         name: &'static str,
-        most_threads: usize,
+        max_threads: usize,
         event_queue: &EventQueue,
         work: impl Fn(J, &Queue<J>, &EventQueue) -> Result<(), StoreError> + Send + Sync + 'static,
     ) -> Result<(Pool<J>, JoinHandle<()>), ServerError> {
@@ -82,7 +83,7 @@ impl<J: Send + 'static> Pool<J> {
         let thread = worker(name, event_queue, move |event_queue| {
             let threads = Threads {
                 name,
-                most_threads,
+                max_threads,
                 queue: &queue,
                 event_queue,
                 work: &work,
@@ -109,7 +110,7 @@ type Work<'a, J> = &'a (dyn Fn(J, &Queue<J>, &EventQueue) -> Result<(), StoreErr
 
 struct Threads<'a, J> {
     name: &'static str,
-    most_threads: usize,
+    max_threads: usize,
     queue: &'a Queue<J>,
     event_queue: &'a EventQueue,
     work: Work<'a, J>,
@@ -118,7 +119,7 @@ struct Threads<'a, J> {
 impl<J: Send> Threads<'_, J> {
     fn run<'scope>(&'scope self, scope: &'scope Scope<'scope, '_>) {
         let _guard = PanicGuard::new(self.name, self.event_queue.clone());
-        while let Some((job, grows)) = self.queue.take(self.most_threads) {
+        while let Some((job, grows)) = self.queue.take(self.max_threads) {
             if grows {
                 self.grow(scope);
             }

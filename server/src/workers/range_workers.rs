@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use raftkv_protocol::MAX_PAGE_BYTES;
+use raftkv_store::{PageJob, PageNumber, PageReader, ScrubJob};
 
 use super::pool::Pool;
 use super::store_workers::StoreFiles;
 use crate::config::available_cores;
 use crate::error::ServerError;
 use crate::queues::{EventQueue, LoopEvent, Undelivered};
-use crate::store::{PageJob, PageNumber, PageReader, ScrubJob};
 
 enum RangeJob {
     Read(Box<PageJob>),
@@ -45,10 +45,10 @@ impl RangeWorkers {
     ) -> Result<(RangeWorkers, JoinHandle<()>), ServerError> {
         let (files, reader) = (files.clone(), PageReader::default());
         // Listings, single keys and the scrub.
-        let most_threads = 2 * page_readers() + 1;
+        let max_threads = 2 * page_readers() + 1;
         let undelivered = Undelivered::new();
         let of_threads = Arc::clone(&undelivered);
-        let (pool, thread) = Pool::start("range", most_threads, event_queue, move |job, _, event_queue| {
+        let (pool, thread) = Pool::start("range", max_threads, event_queue, move |job, _, event_queue| {
             match job {
                 RangeJob::Read(job) => {
                     of_threads.wait_for_room();

@@ -5,19 +5,18 @@ use std::sync::mpsc::{self, Receiver as Queue, Sender};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use raftkv_node::data_directory::damage_record;
+use raftkv_node::jobs::{self, Incoming, Outgoing, Part, ReceivedStore, ReceivedStores};
+use raftkv_node::startup::{Directory, RealDirectory, store_of_base};
 use raftkv_protocol::NodeId;
+use raftkv_replica::{DamageRecord, Input, PartialRepairJob, SnapshotNumber};
+use raftkv_store::base::damaged_table;
+use raftkv_store::snapshot::PART_BYTES;
+use raftkv_store::{StoreError, StoreNumber, make_current};
 
 use super::store_workers::{StoreFiles, worker};
-use crate::data_directory::damage_record;
 use crate::error::ServerError;
-use crate::internal::{Input, MendJob};
-use crate::jobs::{self, Incoming, Outgoing, Part, ReceivedStore, ReceivedStores};
-use crate::life::{Directory, RealDirectory, store_of_base};
 use crate::queues::{EventQueue, LoopEvent};
-use crate::replica::{DamageRecord, SnapshotNumber};
-use crate::store::base::damaged_table;
-use crate::store::snapshot::PART_BYTES;
-use crate::store::{StoreError, StoreNumber, make_current};
 
 enum SendJob {
     Open(SnapshotNumber, StoreFiles),
@@ -31,7 +30,7 @@ enum TakeJob {
     /// A part, and the current store unless it is damaged.
     Part(Part, Option<StoreFiles>),
     Abandon,
-    Mend(Box<MendJob>, StoreFiles),
+    PartialRepair(Box<PartialRepairJob>, StoreFiles),
     RecordDamage(NodeId, DamageRecord),
     /// Makes a received store the current one.
     Switch(StoreNumber),
@@ -110,8 +109,8 @@ impl SnapshotWorkers {
         let _ = self.takes.send(TakeJob::Part(part, intact));
     }
 
-    pub(crate) fn mend(&self, job: Box<MendJob>, files: StoreFiles) {
-        let _ = self.takes.send(TakeJob::Mend(job, files));
+    pub(crate) fn mend(&self, job: Box<PartialRepairJob>, files: StoreFiles) {
+        let _ = self.takes.send(TakeJob::PartialRepair(job, files));
     }
 
     /// Durably stores the record of damage, before any later part.
@@ -243,7 +242,7 @@ fn take(
                     |incidents: &mut _| incoming.take(&part, intact.as_ref(), reserve_bytes, incidents);
                 event_queue.input(event_queue.with_incidents(take)?);
             }
-            TakeJob::Mend(job, files) => {
+            TakeJob::PartialRepair(job, files) => {
                 let result = incoming.mend(*job, &files, reserve_bytes)?;
                 result.into_iter().for_each(|input| event_queue.input(input));
             }

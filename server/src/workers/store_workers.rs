@@ -16,24 +16,23 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use bytes::Bytes;
+use raftkv_log::LogReader;
+use raftkv_log::disk::{Disk, RealDisk};
+use raftkv_node::startup::RealDirectory;
 use raftkv_protocol::Revision;
+use raftkv_replica::{Input, LookupNumber, Measurement};
+use raftkv_store::base::{Base, LsmBase, LsmView};
+use raftkv_store::history::EventBlock;
+use raftkv_store::{ImmutableMemtable, MemtableNumber, Pressure, ScanParams, StoreError};
 
 use super::checker::{self, Check};
 use super::compactor::Compactor;
 use super::lookup_workers::LookupWorkers;
 use super::panic_guard::PanicGuard;
 use super::range_workers::RangeWorkers;
-use crate::disk::{Disk, RealDisk};
 use crate::error::ServerError;
-use crate::internal::{Input, Measurement};
-use crate::life::RealDirectory;
-use crate::log::LogReader;
 use crate::metrics::StoreStatistics;
 use crate::queues::{EventQueue, LoopEvent, Work};
-use crate::replica::LookupNumber;
-use crate::store::base::{Base, LsmBase, LsmView};
-use crate::store::history::EventBlock;
-use crate::store::{ImmutableMemtable, MemtableNumber, Pressure, ScanWanted, StoreError};
 
 /// Size of the queued events at which they are written. They are only synced at the end of their memtable.
 const WRITE_EVENTS_AT_BYTES: u64 = 512 << 10;
@@ -78,7 +77,7 @@ enum FlushJob {
 }
 
 /// Files of one store.
-pub(crate) type StoreFiles = crate::jobs::StoreFiles<RealDirectory>;
+pub(crate) type StoreFiles = raftkv_node::jobs::StoreFiles<RealDirectory>;
 
 /// Threads of the store with their queues.
 pub(crate) struct StoreWorkers {
@@ -195,10 +194,10 @@ impl StoreWorkers {
         let _ = self.history_jobs.send(job);
     }
 
-    pub(crate) fn flush_memtable(&self, immutable: Arc<ImmutableMemtable>, most_image_bytes: Option<u64>) {
+    pub(crate) fn flush_memtable(&self, immutable: Arc<ImmutableMemtable>, max_image_bytes: Option<u64>) {
         let _ = self
             .flush_jobs
-            .send(FlushJob::Memtable(immutable, most_image_bytes));
+            .send(FlushJob::Memtable(immutable, max_image_bytes));
     }
 
     pub(crate) fn finish_repair(&self) {
@@ -209,7 +208,7 @@ impl StoreWorkers {
         let _ = self.released.send(released);
     }
 
-    pub(crate) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanWanted>>) {
+    pub(crate) fn look_up(&self, lookup: LookupNumber, keys: Vec<Bytes>, ranges: Option<Box<ScanParams>>) {
         self.lookups.look_up(lookup, keys, ranges);
     }
 
@@ -314,8 +313,8 @@ impl Flusher {
     fn run(&self, jobs: &Receiver<FlushJob>, event_queue: &EventQueue) -> Result<(), StoreError> {
         for job in jobs {
             match job {
-                FlushJob::Memtable(immutable, most_bytes) => {
-                    self.flush_memtable(&immutable, most_bytes, event_queue)?
+                FlushJob::Memtable(immutable, max_bytes) => {
+                    self.flush_memtable(&immutable, max_bytes, event_queue)?
                 }
                 FlushJob::Repair => self.files.history.finish_repair(&self.files.base)?,
             }
@@ -326,7 +325,7 @@ impl Flusher {
     fn flush_memtable(
         &self,
         immutable: &ImmutableMemtable,
-        most_image_bytes: Option<u64>,
+        max_image_bytes: Option<u64>,
         event_queue: &EventQueue,
     ) -> Result<(), StoreError> {
         let began = Instant::now();
@@ -335,10 +334,8 @@ impl Flusher {
             std::thread::sleep(self.pressure.rest(bytes, since.elapsed()));
             since = Instant::now();
         };
-        let flushed = event_queue.with_incidents(|incidents| {
-            self.files
-                .flush(immutable, most_image_bytes, &mut rest, incidents)
-        })?;
+        let flushed = event_queue
+            .with_incidents(|incidents| self.files.flush(immutable, max_image_bytes, &mut rest, incidents))?;
         if matches!(flushed, Input::FlushLacksSpace { .. }) {
             event_queue.input(flushed);
             return Ok(());

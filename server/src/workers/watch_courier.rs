@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
+use raftkv_store::watch::ConnectionId;
 use tokio::sync::mpsc;
 
 use super::watch_sender::{Delivery, Sink};
 use crate::queues::Turns;
-use crate::watch::ConnectionId;
 
 /// Approximate time that a connection needs to send its parts.
 const SEND_TIME: Duration = Duration::from_micros(25);
@@ -87,7 +87,7 @@ mod tests {
                     cluster: None,
                     node: NodeId(1),
                     term: 1,
-                    epoch: crate::membership::FIRST_EPOCH,
+                    epoch: raftkv_log::membership::FIRST_EPOCH,
                 };
                 courier.put(
                     ConnectionId(number),

@@ -6,17 +6,17 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use raftkv_protocol::{ErrorCode, Failure, Header, Previous, RequestId, Response, Revision, WatchControl};
+use raftkv_replica::Patience;
+use raftkv_store::MemoryView;
+use raftkv_store::base::LsmView;
+use raftkv_store::history::EventBlock;
+use raftkv_store::watch::{Begin, ConnectionId, Place, Places};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::store_workers::{StoreFiles, Trimmer};
 use super::watch_parts::SharedPart;
-use crate::internal::Patience;
 use crate::load::Watched;
-use crate::store::MemoryView;
-use crate::store::base::LsmView;
-use crate::store::history::EventBlock;
 use crate::sync::{Mutex, MutexGuard};
-use crate::watch::{Begin, ConnectionId, Place, Places};
 
 /// Maximum size of the events queued for the watch thread, in bytes. Beyond it events are not queued, and the
 /// thread reads them from history. So a slow disk does not exhaust the memory.
@@ -95,7 +95,7 @@ impl Delivery {
 pub(crate) struct Beginning {
     pub(crate) key: WatchKey,
     pub(crate) begin: Begin,
-    /// See [`Store::trimmed_before`](crate::store::Store::trimmed_before).
+    /// See [`Store::trimmed_before`](raftkv_store::Store::trimmed_before).
     pub(crate) trimmed_before: Option<Revision>,
     pub(crate) header: Header,
     /// The state for its snapshot: the memtables' part, and a view of the LSM store.
@@ -306,7 +306,7 @@ impl WatchSender {
         self.order(Order::EndAll(failure));
     }
 
-    /// See [`Hub::report_progress`](crate::watch::Hub::report_progress).
+    /// See [`Hub::report_progress`](raftkv_store::watch::Hub::report_progress).
     pub(crate) fn report_last_progress(&self) {
         self.order(Order::LastProgress);
     }
@@ -324,8 +324,8 @@ impl WatchSender {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::history::EventBuffer;
-    use crate::store::{MemtableNumber, SlotRef};
+    use raftkv_store::history::EventBuffer;
+    use raftkv_store::{MemtableNumber, SlotRef};
 
     fn block(revision: u64) -> EventBlock {
         let mut events = EventBuffer::default();

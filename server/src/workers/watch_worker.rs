@@ -7,8 +7,13 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use raftkv_log::disk::RealDisk;
 use raftkv_protocol::{ErrorCode, Failure, Header, Previous, Response, WatchControl, WatchPart, WhenSlow};
 use raftkv_raft::Time;
+use raftkv_replica::Patience;
+use raftkv_store::base::{LsmBase, LsmView};
+use raftkv_store::watch::{Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
+use raftkv_store::{State, StoreError};
 use tokio::runtime::Handle;
 
 use super::store_workers::{StoreFiles, Trimmer, worker};
@@ -18,14 +23,9 @@ use super::watch_sender::{
     Beginning, Counts, Delivery, Order, Orders, Received, Sink, UNLIMITED_CREDIT, WatchKey, WatchSender,
 };
 use super::watch_trims::DelayedTrims;
-use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::internal::Patience;
 use crate::load::Watched;
 use crate::queues::{Clock, EventQueue};
-use crate::store::base::{LsmBase, LsmView};
-use crate::store::{State, StoreError};
-use crate::watch::{Effect, Hub, HubSettings, Output, Place, Reader, WatchId, shared_charge};
 
 /// Maximum number of messages to process before history is read again for lagging watches.
 const ORDERS_AT_ONCE: usize = 64;

@@ -6,8 +6,9 @@ mod targets;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use raftkv_core::disk::SimulatedDisk;
-use raftkv_core::store::base::TwinBase;
+use raftkv_log::disk::SimulatedDisk;
+use raftkv_store::base::TwinBase;
+
 use targets::Target;
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {

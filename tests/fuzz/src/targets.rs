@@ -7,8 +7,6 @@ mod authority;
 mod hpack;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_core::store::StoreNumber;
-use raftkv_core::store::snapshot::{BackupFile, Receiver};
 use raftkv_etcd::messages::{TxnRequest, WatchRequest};
 use raftkv_etcd::{Decoded, Documents, Frames, Message};
 use raftkv_etcd_data::{Database, Log};
@@ -16,6 +14,8 @@ use raftkv_protocol::{
     self as native, ConnectionContext, FRAME_HEADER_BYTES, FrameDecoder, HistoryEpoch, Limits, NodeId,
 };
 use raftkv_server::testing::Access;
+use raftkv_store::StoreNumber;
+use raftkv_store::snapshot::{BackupFile, Receiver};
 use tokio_util::codec::Decoder;
 
 pub(crate) struct Target {

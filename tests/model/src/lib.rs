@@ -194,7 +194,7 @@ pub struct Model {
     /// Idempotency keys, by the index of the executed entry.
     names: Versions<u64, Named>,
     /// Size of all answers that were ever stored under them.
-    receipt_bytes: usize,
+    cached_response_bytes: usize,
     users: Versions<(), Users>,
     /// The last time of day that a leader has recorded, and its log time.
     wall_time_us: Option<(u64, u64)>,
@@ -228,7 +228,7 @@ impl Model {
             leases: Versions::default(),
             sessions: Versions::default(),
             names: Versions::default(),
-            receipt_bytes: 0,
+            cached_response_bytes: 0,
             users: Versions::default(),
             wall_time_us: None,
             hold: Versions::default(),

@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use raftkv_protocol::internal::{Forgetting, Holdings, KeyTerms};
 use raftkv_protocol::{
-    Answer, ClusterVersion, Command, ErrorCode, Guard, LeaseId, MAX_TTL_MS, Once, Owner, Revision,
-    SESSION_WINDOW, SessionId, Txn, decode_command, split_guard,
+    Answer, ClusterVersion, Command, ErrorCode, Forgetting, Guard, Holdings, KeyTerms, LeaseId, MAX_TTL_MS,
+    Once, Owner, Revision, SESSION_WINDOW, SessionId, Txn, decode_command, split_guard,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::mark;
@@ -23,11 +22,11 @@ const REMEMBERED_US: u64 = 24 * 3600 * 1_000_000;
 const EXPIRIES_PER_ENTRY: u64 = 1000;
 
 /// Maximum size of a stored answer, and of all those of one session, in bytes.
-const MOST_ANSWER_BYTES: usize = 64 << 10;
-const MOST_SESSION_BYTES: usize = 1 << 20;
+const MAX_ANSWER_BYTES: usize = 64 << 10;
+const MAX_SESSION_BYTES: usize = 1 << 20;
 
 /// Size that an idempotency key takes in addition to its answer, or a little more.
-const RECEIPT_BYTES: usize = 400;
+const CACHED_RESPONSE_BYTES: usize = 400;
 
 /// Returns the size of a stored answer. Only that of a transaction can be large.
 fn answer_bytes(outcome: &Outcome) -> usize {
@@ -43,7 +42,7 @@ fn answer_bytes(outcome: &Outcome) -> usize {
 
 /// Returns the answer to a retry. If the first one does not fit into `room_bytes`, a retry learns only that it has run.
 fn stored(outcome: &Outcome, room_bytes: usize) -> Outcome {
-    match answer_bytes(outcome) <= room_bytes.min(MOST_ANSWER_BYTES) {
+    match answer_bytes(outcome) <= room_bytes.min(MAX_ANSWER_BYTES) {
         true => outcome.clone(),
         false => Err(ErrorCode::OutcomeUnknown),
     }
@@ -123,7 +122,7 @@ pub struct Named {
     command: Vec<u8>,
     until_us: u64,
     /// Whether it was stored at cluster version 4 or later. An administrator can drop only such keys.
-    is_receipt: bool,
+    is_cached_response: bool,
 }
 
 impl Model {
@@ -193,10 +192,11 @@ impl Model {
             .all_now()
             .filter(|(_, named)| named.until_us <= self.log_time_us);
         let index = self.index();
-        for (at, is_receipt) in Vec::from_iter(due.map(|(at, named)| (*at, named.is_receipt))) {
-            if is_receipt || *left > 0 {
+        for (at, is_cached_response) in Vec::from_iter(due.map(|(at, named)| (*at, named.is_cached_response)))
+        {
+            if is_cached_response || *left > 0 {
                 self.names.set(index, &at, None);
-                *left -= u64::from(!is_receipt);
+                *left -= u64::from(!is_cached_response);
             }
         }
     }
@@ -274,7 +274,7 @@ impl Model {
         }
         let outcome = self.execute(command)?;
         if let Some(mut session) = self.sessions.now(&once.session).cloned() {
-            let room_bytes = MOST_SESSION_BYTES - session.outcomes.values().map(answer_bytes).sum::<usize>();
+            let room_bytes = MAX_SESSION_BYTES - session.outcomes.values().map(answer_bytes).sum::<usize>();
             session
                 .outcomes
                 .insert(once.sequence, stored(&outcome, room_bytes));
@@ -302,14 +302,14 @@ impl Model {
         }
         let named = Named {
             name: own,
-            outcome: stored(&outcome, MOST_ANSWER_BYTES),
+            outcome: stored(&outcome, MAX_ANSWER_BYTES),
             command: command.to_vec(),
-            is_receipt: self.version >= ClusterVersion::V4,
+            is_cached_response: self.version >= ClusterVersion::V4,
             until_us: self.log_time_us
                 + seconds.map_or(REMEMBERED_US, |seconds| u64::from(seconds) * 1_000_000),
         };
         let index = self.index();
-        self.receipt_bytes += RECEIPT_BYTES + answer_bytes(&named.outcome);
+        self.cached_response_bytes += CACHED_RESPONSE_BYTES + answer_bytes(&named.outcome);
         self.names.set(index, &index, Some(named));
         Some(outcome)
     }
@@ -319,7 +319,8 @@ impl Model {
         let Forgetting::KeysOf(owner) = forgetting else {
             unreachable!("no run stores so many answers that the leader drops some")
         };
-        let is_dropped = |named: &Named| named.is_receipt && Owner::of_idempotency_key(&named.name) == owner;
+        let is_dropped =
+            |named: &Named| named.is_cached_response && Owner::of_idempotency_key(&named.name) == owner;
         let dropped = self.names.all_now().filter(|(_, named)| is_dropped(named));
         let index = self.index();
         for at in Vec::from_iter(dropped.map(|(at, _)| *at)) {
@@ -331,8 +332,8 @@ impl Model {
     }
 
     /// Returns the size of all answers that were ever stored under idempotency keys, or a little more.
-    pub fn receipt_bytes(&self) -> usize {
-        self.receipt_bytes
+    pub fn cached_response_bytes(&self) -> usize {
+        self.cached_response_bytes
     }
 
     pub(super) fn grant_lease(&mut self, id: Option<LeaseId>, ttl_ms: u64) -> Outcome {

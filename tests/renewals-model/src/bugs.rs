@@ -1,6 +1,6 @@
 //! The switches that break one rule each. They show that the model is fine enough to need each rule.
 
-/// A planted bug of `server/replica/src/replica/planted.rs`, under its name. The last two exist only in the model.
+/// A planted bug of `tests/planted/bugs.txt`, under its name. The last two exist only in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// B has noted a promise of A, and ignores it when it leads.

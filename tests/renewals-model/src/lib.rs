@@ -18,8 +18,8 @@
 //! reduction.rs  merges states that have the same future
 //! tests.rs      the searches
 //! ```
-//! The model shares no code with the server. Its rules follow `shared/promises.rs` and `writing/writes/renewals.rs` in
-//! `server/replica/src/replica/`, mostly under the same names, so a change there needs a change here.
+//! The model shares no code with the server. Its rules follow `state/promises.rs` and `writing/queue/renewals.rs` in
+//! `server/replica/src/`, mostly under the same names, so a change there needs a change here.
 //! `docs/internals/rules.md` has the argument, whose steps the comments cite.
 //!
 //! # What is assumed

@@ -13,7 +13,7 @@ use crate::harness::Deadline;
 pub(super) const REPEATS: u64 = 20;
 
 /// Time for which a reading waits for all threads to sleep. A repeat beside longer work does not count anyway.
-const MOST_WAIT: Duration = Duration::from_millis(200);
+const MAX_WAIT: Duration = Duration::from_millis(200);
 
 /// Nanoseconds that each thread has run, by its id.
 pub(super) type Reading = BTreeMap<u32, u64>;
@@ -81,15 +81,14 @@ impl Meter {
         let times = &mut self.kinds.entry(kind).or_default().times;
         times.push(Duration::from_nanos(after.iter().map(since).sum()));
         if times.len() as u64 == REPEATS {
-            self.complete
-                .extend(times.drain(..).min().map(|least| (kind, least)));
+            self.complete.extend(times.drain(..).min().map(|min| (kind, min)));
         }
     }
 
     /// The kernel updates the clock of a thread when it stops running, so this waits until all threads sleep.
     fn read(&mut self, processes: &[u32]) -> Reading {
         self.follow_threads(processes);
-        let deadline = Deadline::after(MOST_WAIT);
+        let deadline = Deadline::after(MAX_WAIT);
         let runs = |[stat, _]: &[File; 2]| text_of(stat).is_some_and(|stat| stat.contains(") R "));
         while self.threads.values().any(runs) && !deadline.has_passed() {
             std::thread::sleep(Duration::from_micros(50));

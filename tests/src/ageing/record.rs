@@ -208,13 +208,13 @@ mod tests {
 
     #[test]
     fn the_peak_of_the_last_tenth_is_compared_with_that_of_the_second() {
-        for (quantity, young, most) in [
+        for (quantity, young, max) in [
             (Quantity::Heap, 10.0, 15.0),
             (Quantity::Cpu("list"), 1000.0, 2000.0),
             (Quantity::Cpu("get"), 100.0, 350.0),
         ] {
-            assert!(!fails(quantity, young, most), "{quantity}");
-            assert!(fails(quantity, young, most + 1.0), "{quantity}");
+            assert!(!fails(quantity, young, max), "{quantity}");
+            assert!(fails(quantity, young, max + 1.0), "{quantity}");
         }
     }
 

@@ -2,17 +2,17 @@
 //! its state.
 
 use bytes::Bytes;
-use raftkv_core::disk::SimulatedDisk;
-use raftkv_core::store::base::{Base, TwinBase};
-use raftkv_core::store::history::{Direction, History, HistoryError, KeyRange};
-use raftkv_core::store::{
-    Applied, BaseRecords, Outcome, Page, PageAt, PageWanted, Store, StoreConfig, StoreNumber, read_page,
-};
+use raftkv_log::disk::SimulatedDisk;
 use raftkv_protocol::{
     Answer, At, CheckedCommand, Command, Compare, ErrorCode, Failure, KeySpan, Keys as CommandKeys, LeaseId,
     Lifetime, Limits, Op, Order, RangeRequest, Revision, Shape, Test as CommandTest, Txn,
 };
 use raftkv_raft::{Entry, EntryId, EntryKind, Index, Stamp, Term};
+use raftkv_store::base::{Base, TwinBase};
+use raftkv_store::history::{History, HistoryError};
+use raftkv_store::{
+    Applied, BaseRecords, Outcome, Page, PageAt, PageParams, Store, StoreConfig, StoreNumber, read_page,
+};
 
 use super::ask::{Ask, Keys, Life, Listing, Operation, Test, Transaction, set_as_transaction};
 use super::interfaces::{Cursors, Interface, Leases};
@@ -36,7 +36,7 @@ pub struct EmbeddedInterface {
 #[derive(Clone, Debug)]
 struct GoesOn {
     at: Revision,
-    range: KeyRange,
+    range: KeySpan,
 }
 
 impl Default for EmbeddedInterface {
@@ -251,7 +251,7 @@ impl EmbeddedInterface {
         self.read_from(listing, range_of(&listing.span), listing.at)
     }
 
-    fn read_from(&self, listing: &Listing, range: KeyRange, at: Option<Revision>) -> Result<Page, Failure> {
+    fn read_from(&self, listing: &Listing, range: KeySpan, at: Option<Revision>) -> Result<Page, Failure> {
         let request = RangeRequest {
             at: listing.at.map_or(At::Latest, At::Revision),
             limit: listing.limit,
@@ -260,11 +260,11 @@ impl EmbeddedInterface {
         request.check(&Limits::default())?;
         let pinned = self.store.pin().over(self.base.view().expect("the twin reads"));
         let state = pinned.expect("the twin reads").expect("no flush is running");
-        let wanted = PageWanted {
+        let wanted = PageParams {
             range,
             direction: match listing.order {
-                Order::Ascending => Direction::Ascending,
-                Order::Descending => Direction::Descending,
+                Order::Ascending => Order::Ascending,
+                Order::Descending => Order::Descending,
             },
             shape: listing.shape,
             max_keys: listing.limit.unwrap_or(u32::MAX),
@@ -278,7 +278,7 @@ impl EmbeddedInterface {
         })
     }
 
-    fn page(&mut self, place: usize, listing: &Listing, mut range: KeyRange, page: Page) -> Observed {
+    fn page(&mut self, place: usize, listing: &Listing, mut range: KeySpan, page: Page) -> Observed {
         let goes_on = page.last.map(|last| {
             match listing.order {
                 Order::Ascending => range.from = [&last[..], &[0]].concat().into(),
@@ -378,8 +378,8 @@ impl EmbeddedInterface {
     }
 }
 
-fn range_of(span: &KeySpan) -> KeyRange {
-    KeyRange {
+fn range_of(span: &KeySpan) -> KeySpan {
+    KeySpan {
         from: span.from.clone(),
         to: span.to.clone(),
     }

@@ -213,9 +213,9 @@ impl Writer {
     }
 
     fn draw(&mut self) -> Ask {
-        let value = |rng: &mut fastrand::Rng, most: usize| {
+        let value = |rng: &mut fastrand::Rng, max: usize| {
             let mut value = format!("{:016x}", rng.u64(..)).into_bytes();
-            value.resize(rng.usize(16..most.max(17)), b'.');
+            value.resize(rng.usize(16..max.max(17)), b'.');
             Bytes::from(value)
         };
         let condition = match self.rng.u32(0..10) {

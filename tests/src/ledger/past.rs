@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
-use raftkv_core::disk::{RealDisk, RealFile};
-use raftkv_core::store::base::{Base, BaseConfig, LsmBase, LsmView};
-use raftkv_core::store::history::{Direction, History, HistoryError, KeyRange, Past};
-use raftkv_core::store::{
-    State, Store, StoreConfig, StoreError, current_store, flush_metadata_in, tables_in,
-};
-use raftkv_protocol::{Record, Revision};
+use raftkv_log::disk::{RealDisk, RealFile};
+use raftkv_protocol::{KeySpan, Order, Record, Revision};
+use raftkv_store::base::{Base, BaseConfig, LsmBase, LsmView};
+use raftkv_store::history::{History, HistoryError, Past};
+use raftkv_store::{State, Store, StoreConfig, StoreError, checkpoint_in, current_store, tables_in};
 
 use super::Ledger;
 
@@ -36,19 +34,14 @@ impl StoppedNode {
             &BaseConfig::default(),
         )?;
         let view = base.view()?;
-        let flush_metadata = flush_metadata_in(&view)?.expect("a node that has flushed");
-        let history = History::open(
-            disk,
-            number,
-            Some(flush_metadata.memtable),
-            flush_metadata.oldest_kept,
-        )?;
+        let checkpoint = checkpoint_in(&view)?.expect("a node that has flushed");
+        let history = History::open(disk, number, Some(checkpoint.memtable), checkpoint.oldest_kept)?;
         let tables = tables_in(&view)?;
-        let store = Store::over_base(&flush_metadata, tables, StoreConfig::default());
+        let store = Store::over_base(&checkpoint, tables, StoreConfig::default());
         let state = store.pin().over(view)?.expect("no flush is running");
         Ok(StoppedNode {
-            past: Past::new(&history, state, flush_metadata.revision),
-            revision: flush_metadata.revision,
+            past: Past::new(&history, state, checkpoint.revision),
+            revision: checkpoint.revision,
         })
     }
 
@@ -66,9 +59,9 @@ impl StoppedNode {
     pub fn records_at(
         &self,
         at: Revision,
-        direction: Direction,
+        direction: Order,
     ) -> Result<BTreeMap<Bytes, Record>, HistoryError> {
-        let records = self.past.range_at(&KeyRange::all(), at, direction)?;
+        let records = self.past.range_at(&KeySpan::all(), at, direction)?;
         Ok(records.collect::<Result<_, _>>()?)
     }
 
@@ -84,8 +77,8 @@ impl StoppedNode {
         for step in 0..=steps {
             let at = Revision(first.0 + (last.0 - first.0) * step / steps);
             let direction = match step % 2 {
-                0 => Direction::Ascending,
-                _ => Direction::Descending,
+                0 => Order::Ascending,
+                _ => Order::Descending,
             };
             let found = self
                 .records_at(at, direction)
@@ -109,7 +102,7 @@ impl StoppedNode {
         }
         let before = Revision(first.0 - 1);
         assert!(
-            self.records_at(before, Direction::Ascending).is_err(),
+            self.records_at(before, Order::Ascending).is_err(),
             "{before} is not kept"
         );
     }

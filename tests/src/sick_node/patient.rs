@@ -9,10 +9,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use bytes::Bytes;
-use raftkv_core::store::base::{Base, BaseConfig, BaseView, LsmBase, Row as StoredRow};
 use raftkv_harness::{
     DataFiles, Deadline, HttpClient, Node, NodeFlags, PortBlock, incompressible, ok, restore, wait_for,
 };
+use raftkv_store::base::{Base, BaseConfig, BaseView, LsmBase, Row as StoredRow};
 use serde_json::{Value, json};
 
 use super::Fault;

@@ -193,7 +193,7 @@ impl fmt::Display for Row {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_core::internal::{Gate, Outage};
+    use raftkv_replica::{Gate, Outage};
 
     use super::*;
 
@@ -207,7 +207,7 @@ mod tests {
             Gate::Closed(Outage::Damaged) => Some(Fault::Damaged),
             Gate::Closed(Outage::Diverged) => Some(Fault::Diverged),
             Gate::Closed(Outage::Suspended) => Some(Fault::Fenced),
-            Gate::Closed(Outage::Unformed) => Some(Fault::Rejoining),
+            Gate::Closed(Outage::Uninitialized) => Some(Fault::Rejoining),
             Gate::Closed(Outage::Restoring) => Some(Fault::Restoring),
             Gate::Closed(Outage::Stopping) => Some(Fault::Stopping),
             Gate::Leaderless => Some(Fault::CutOff),

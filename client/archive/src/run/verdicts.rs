@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use raftkv_protocol::OwnedPage;
 use raftkv_protocol::archive::ChangesRequest;
-use raftkv_protocol::internal::OwnedPage;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Archiver, LONGEST_PAUSE};

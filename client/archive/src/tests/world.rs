@@ -14,9 +14,8 @@ use raftkv_protocol::archive::{
     StateRecord,
 };
 use raftkv_protocol::backup_file::{self as file, Content, Head, Position, Title};
-use raftkv_protocol::internal::OwnedPage;
 use raftkv_protocol::{
-    ClusterId, ClusterVersion, ErrorCode, Failure, HistoryEpoch, LeaseId, Record, Revision,
+    ClusterId, ClusterVersion, ErrorCode, Failure, HistoryEpoch, LeaseId, OwnedPage, Record, Revision,
 };
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -30,6 +29,16 @@ pub(super) const START_US: u64 = 1_700_000_000_000_000;
 pub(super) const LEASE_MS: u64 = 7000;
 
 pub(super) type Keys = BTreeMap<Bytes, StateRecord>;
+
+/// A page as a node sends it, with leases that have no callers.
+fn owned(mut page: ChangePage) -> OwnedPage {
+    let leases = page.present.as_mut().and_then(|present| present.leases.take());
+    let leases = leases.map(|leases| raftkv_protocol::LeasePage {
+        leases: raftkv_protocol::ArchivedLease::joined(leases, Vec::new()),
+        has_more: false,
+    });
+    OwnedPage { page, leases }
+}
 
 /// Decides which calls fail.
 #[derive(Debug)]
@@ -459,7 +468,7 @@ impl Cluster for World {
                 "damaged",
             )));
         }
-        self.model.borrow_mut().page(request).map(OwnedPage::from)
+        self.model.borrow_mut().page(request).map(owned)
     }
 
     async fn changes_of_any(&self, request: ChangesRequest) -> Result<Option<OwnedPage>, ClusterError> {
@@ -471,7 +480,7 @@ impl Cluster for World {
             return Err(ClusterError::Unanswered("no leader".into()));
         }
         self.outage.set(self.first_lacks_history.get().into());
-        Ok(self.model.borrow_mut().page(request).ok().map(OwnedPage::from))
+        Ok(self.model.borrow_mut().page(request).ok().map(owned))
     }
 
     async fn begin_backup(&self, _: Source) -> Result<Self::Backup, ClusterError> {

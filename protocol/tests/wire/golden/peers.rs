@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Address, Admission, Bootstrap, ClusterId, FormedIn, GroupId, Introduction, JoinRequest, JoinRequestPath,
-    MembershipMessage, MembershipStatus, MembershipStatusReply, NodeId, PeerMessage, Presence, RaftBody,
-    RaftMessage, RoomReport, SnapshotProgress, WireEntry, WireEntryId, encode_peer,
+    Address, Admission, Announcement, Bootstrap, ClusterId, FreeSpaceReport, GroupId, Introduction,
+    JoinRequest, JoinRequestPath, KnownCluster, MembershipMessage, MembershipStatus, MembershipStatusReply,
+    NodeId, PeerMessage, RaftBody, RaftMessage, SnapshotProgress, WireEntry, WireEntryId, encode_peer,
 };
 
 use super::{Line, line, member};
@@ -120,7 +120,7 @@ fn raft_bodies() -> Vec<(&'static str, RaftBody)> {
 }
 
 pub(super) fn peer_messages() -> Vec<Line> {
-    let introduction = |formed| {
+    let introduction = |initialized| {
         PeerMessage::Introduce(Introduction {
             name: "n1".into(),
             identity: NodeId(5),
@@ -131,10 +131,10 @@ pub(super) fn peer_messages() -> Vec<Line> {
                 ("n2".into(), "127.0.0.1:7002".into()),
             ],
             heard: vec![NodeId(9)],
-            formed,
+            initialized,
         })
     };
-    let formed = FormedIn {
+    let initialized = KnownCluster {
         cluster: ClusterId(6),
         members: vec![member()],
     };
@@ -146,7 +146,7 @@ pub(super) fn peer_messages() -> Vec<Line> {
     let mut lines = vec![
         line("introduce_unformed", |out| encode_peer(out, &introduction(None))),
         line("introduce_formed", |out| {
-            encode_peer(out, &introduction(Some(formed)))
+            encode_peer(out, &introduction(Some(initialized)))
         }),
         line("found", |out| encode_peer(out, &bootstrap)),
     ];
@@ -172,7 +172,7 @@ pub(super) fn membership_messages() -> Vec<Line> {
         http: None,
         peers: Vec::new(),
         heard: Vec::new(),
-        formed: None,
+        initialized: None,
     };
     let membership_status = |membership_status| {
         MembershipMessage::MembershipStatus(MembershipStatusReply {
@@ -200,7 +200,7 @@ pub(super) fn membership_messages() -> Vec<Line> {
         ),
         (
             "present",
-            MembershipMessage::Present(Presence {
+            MembershipMessage::Announce(Announcement {
                 cluster: ClusterId(6),
                 identity: NodeId(5),
                 name: "n4".into(),
@@ -218,7 +218,7 @@ pub(super) fn membership_messages() -> Vec<Line> {
         ("standing_removed", membership_status(MembershipStatus::Removed)),
         (
             "room",
-            MembershipMessage::Room(RoomReport {
+            MembershipMessage::FreeSpace(FreeSpaceReport {
                 cluster: ClusterId(1),
                 identity: NodeId(2),
                 is_low: true,

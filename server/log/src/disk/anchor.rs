@@ -6,13 +6,17 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+/// An open directory.
 #[derive(Debug)]
 pub struct Anchor {
+    /// The path at which it was opened.
     pub path: PathBuf,
+    /// Its descriptor, which follows it if it is moved.
     pub handle: File,
 }
 
 impl Anchor {
+    /// Opens a directory that exists.
     pub fn open(path: &Path) -> io::Result<Anchor> {
         Ok(Anchor {
             path: path.to_owned(),

@@ -20,6 +20,7 @@ mod planned {
     pub struct Hang(PathBuf);
 
     impl Hang {
+        /// Begins the hang of this directory.
         pub fn of(directory: &Path) -> Hang {
             let mut hanging = HANGING.lock().unwrap_or_else(PoisonError::into_inner);
             hanging.push(directory.to_owned());
@@ -35,6 +36,7 @@ mod planned {
         }
     }
 
+    /// Blocks for as long as this directory hangs.
     pub fn wait(directory: &Path) {
         let hanging = HANGING.lock().unwrap_or_else(PoisonError::into_inner);
         let hangs = |hanging: &mut Vec<PathBuf>| hanging.iter().any(|other| other == directory);

@@ -8,23 +8,24 @@
 //! The second is written at cluster version 1. The third has the cluster version, 2 or higher, as one more byte
 //! before the same fields. A build that does not know this cluster version cannot decode the entry. It therefore
 //! accepts no bootstrap, admission or snapshot with it, and no later entry of the log. In the third version a
-//! [`Roster`] follows the fields, unless it is empty. Its list of replacements, its preferred leaders and its
+//! [`MemberTable`] follows the fields, unless it is empty. Its list of replacements, its preferred leaders and its
 //! decisions come last, as far as they are not empty. A release ignores those that it does not know.
 
-mod roster;
+mod member_table;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::shell_operand;
-use raftkv_protocol::{Address, ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName};
+use raftkv_protocol::{
+    Address, ClusterId, ClusterVersion, HistoryEpoch, Member, NodeId, NodeName, shell_operand,
+};
 use raftkv_raft as raft;
 use raftkv_raft::simulation::{mutant, planted};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-pub use self::roster::Roster;
-pub use self::roster::{Initiator, Preference};
+pub use member_table::MemberTable;
+pub use member_table::{Initiator, Preference};
 
 /// History epoch of a cluster bootstrapped by commit 57e2480, and of a node without a cluster.
 pub const FIRST_EPOCH: HistoryEpoch = HistoryEpoch(1);
@@ -143,12 +144,12 @@ impl Membership {
         encoded.expect("plain data always encodes").into()
     }
 
-    /// Encodes the membership, the roster and the cluster version as an entry's payload.
+    /// Encodes the membership, the member table and the cluster version as an entry's payload.
     ///
     /// # Panics
-    /// If this build does not know the version, or if it is 1 and the roster is not empty.
+    /// If this build does not know the version, or if it is 1 and the member table is not empty.
     #[must_use]
-    pub fn encode_with(&self, roster: &Roster, version: ClusterVersion) -> Bytes {
+    pub fn encode_with(&self, roster: &MemberTable, version: ClusterVersion) -> Bytes {
         let members = self.encode_at(version);
         if roster.is_empty() {
             return members;
@@ -158,20 +159,22 @@ impl Membership {
         encoded.expect("plain data always encodes").into()
     }
 
-    /// Decodes an entry's payload, without its roster.
+    /// Decodes an entry's payload, without its member table.
     ///
     /// # Errors
     /// When the payload is invalid.
     pub fn decode(payload: &[u8]) -> Result<Membership, UnreadableMembership> {
-        Membership::decode_with_roster(payload).map(|(membership, _)| membership)
+        Membership::decode_with_member_table(payload).map(|(membership, _)| membership)
     }
 
     /// Decodes an entry's payload.
     ///
     /// # Errors
     /// When the payload is invalid.
-    pub fn decode_with_roster(payload: &[u8]) -> Result<(Membership, Roster), UnreadableMembership> {
-        let mut roster = Roster::default();
+    pub fn decode_with_member_table(
+        payload: &[u8],
+    ) -> Result<(Membership, MemberTable), UnreadableMembership> {
+        let mut roster = MemberTable::default();
         let decoded = match payload {
             [VERSIONED, VERSION_2, rest @ ..] => postcard::from_bytes(rest),
             [VERSIONED, VERSION_3, version, rest @ ..] => {
@@ -180,7 +183,7 @@ impl Membership {
                 }
                 postcard::take_from_bytes(rest).and_then(|(membership, rest)| {
                     if !rest.is_empty() {
-                        roster = Roster::decode(rest)?;
+                        roster = MemberTable::decode(rest)?;
                     }
                     Ok(membership)
                 })

@@ -13,7 +13,7 @@ use crate::role::Role;
 const BATCHES_PER_ROUND_TRIP: u32 = 8;
 
 /// Least interval between overlapping batches, which limits their cost. Nodes with a shorter round trip are near.
-const LEAST_INTERVAL: Duration = Duration::from_millis(1);
+const MIN_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Time for which the shortest round trip counts.
 const MEMORY: Duration = Duration::from_secs(1);
@@ -38,7 +38,7 @@ impl Distance {
     /// Interval between overlapping batches; `None`: the nodes are near, or nothing was measured yet.
     pub(crate) fn interval(&self) -> Option<Duration> {
         let (shortest, _) = self.shortest?;
-        (shortest >= LEAST_INTERVAL).then(|| LEAST_INTERVAL.max(shortest / BATCHES_PER_ROUND_TRIP))
+        (shortest >= MIN_INTERVAL).then(|| MIN_INTERVAL.max(shortest / BATCHES_PER_ROUND_TRIP))
     }
 }
 

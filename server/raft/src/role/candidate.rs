@@ -15,7 +15,7 @@ impl Candidate {
     /// Enters a new term and votes for itself. The requests leave only when that vote is durable, and only
     /// then does it count (R1).
     pub(crate) fn campaign(shared: &mut Shared, now: Time, campaign: Campaign) -> Candidate {
-        let term = shared.term().next().max(shared.least_campaign_term);
+        let term = shared.term().next().max(shared.min_campaign_term);
         shared.enter_term(term);
         shared.cast_vote(shared.id);
         shared.restart_election_timer(now);

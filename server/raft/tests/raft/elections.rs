@@ -199,12 +199,12 @@ fn r06_the_leader_and_a_granted_vote_restart_the_timer() {
 #[test]
 fn r07_timeouts_lie_between_one_and_two_times_the_least() {
     let mut node = Lone::new();
-    let least = raftkv_raft::Config::default().election_timeout;
+    let min = raftkv_raft::Config::default().election_timeout;
     let mut drawn = std::collections::BTreeSet::new();
     for _ in 0..50 {
         node.time_out();
         let timeout = node.raft().next_deadline().since(node.now);
-        assert!(timeout >= least && timeout < least * 2, "{timeout:?}");
+        assert!(timeout >= min && timeout < min * 2, "{timeout:?}");
         drawn.insert(timeout);
     }
     assert!(drawn.len() > 40, "drawn anew each time: {drawn:?}");

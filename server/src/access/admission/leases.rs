@@ -12,6 +12,7 @@ use bytes::Bytes;
 use raftkv_protocol::{
     Answer, Command, ErrorCode, Failure, Guard, Keys, LeaseQuery, Limits, Owner, Request, Response,
 };
+use raftkv_replica::NO_LEADER_FOR_CHANGE;
 
 use super::super::audit::Entry;
 use super::super::limiter::Charge;
@@ -20,7 +21,6 @@ use super::guards::refuse_guard;
 use super::new_ids::refuse_drawn_id;
 use super::unlogged::UnloggedTxn;
 use super::{Grants, Right, decoded, decoded_inner};
-use crate::replica::NO_LEADER_FOR_CHANGE;
 
 /// A request that its client may send.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub(crate) struct Admitted {
     pub(crate) check: Option<Box<LeaseCheck>>,
     /// The rules under which it was admitted; `None`: no client gets its answer, or another node has checked it.
     pub(crate) guard: Option<Guard>,
-    /// See [`ReadOptions`](crate::internal::ReadOptions). The caller has checked their rights.
+    /// See [`ReadOptions`](raftkv_replica::ReadOptions). The caller has checked their rights.
     pub(crate) further_keys: Option<Box<[Bytes]>>,
 }
 

@@ -1,4 +1,5 @@
 use bytes::Bytes;
+use raftkv_node::rights::Rights;
 use raftkv_protocol::{
     Answer, BackupRequest, Compare, Condition, Consistency, Header, HistoryEpoch, LeaseState,
     MAX_IDEMPOTENCY_KEY_BYTES, MemberCommand, NodeId, NodeName, Once, Owner, Relation, Response, Revision,
@@ -6,7 +7,6 @@ use raftkv_protocol::{
 };
 
 use super::*;
-use crate::rights::Rights;
 
 fn span(prefix: &str) -> KeySpan {
     KeySpan::prefix(prefix.as_bytes())

@@ -11,10 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use raftkv_protocol::internal::Part;
 use raftkv_protocol::{
     Answer, At, Branch, CheckedCommand, Command, Compare, ErrorCode, Failure, KeySpan, Keys,
-    MAX_TXN_ANSWER_BYTES, MAX_VALUE_BYTES, Op, OpResult, RangePage, RangeRequest, Request, Response,
+    MAX_TXN_ANSWER_BYTES, MAX_VALUE_BYTES, Op, OpResult, Part, RangePage, RangeRequest, Request, Response,
     Revision, Shape, Test, Txn, TxnResult,
 };
 

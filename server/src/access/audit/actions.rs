@@ -1,18 +1,16 @@
 //! Describes changes for the audit trail. Each field is chosen by name, so that no password, hash or key of tokens
 //! can appear.
 
+use raftkv_log::membership::Membership;
 use raftkv_protocol::archive::ArchiveRequest;
-use raftkv_protocol::internal::Placement;
-use raftkv_protocol::internal::decode_inner;
 use raftkv_protocol::{
     AuthCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
-    LimitScope, MemberCommand, NodeName, Password, Permission, PermissionKind, Promotion, ROOT, Request,
-    RosterChange, RosterRequest,
+    LimitScope, MemberCommand, MemberTableChange, MemberTableRequest, NodeName, Password, Permission,
+    PermissionKind, Placement, Promotion, ROOT, Request, decode_inner,
 };
 use raftkv_tls::token::TOKEN_PREFIX;
 
 use crate::logging::excerpt;
-use crate::membership::Membership;
 
 /// The fields of a line that describe a change.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,12 +59,12 @@ impl Action {
         Some(match request {
             Request::Write(command) => of_command(command.encoded())?,
             Request::Member(command) => of_member(command),
-            Request::Roster(roster) => match &**roster {
-                RosterRequest::Change(change) => of_roster(change),
-                RosterRequest::Place(Placement::Prefer(names)) => {
+            Request::MemberTable(roster) => match &**roster {
+                MemberTableRequest::Change(change) => of_member_table(change),
+                MemberTableRequest::Place(Placement::Prefer(names)) => {
                     Action::new("prefer leaders").with(list(names.iter().map(ToString::to_string)))
                 }
-                RosterRequest::Place(Placement::Voters(names)) => {
+                MemberTableRequest::Place(Placement::Voters(names)) => {
                     Action::new("set voters").with(list(names.iter().map(ToString::to_string)))
                 }
                 other if other.is_change() => Action::new("change members"),
@@ -199,15 +197,15 @@ fn of_member(command: &MemberCommand) -> Action {
     }
 }
 
-fn of_roster(change: &RosterChange) -> Action {
+fn of_member_table(change: &MemberTableChange) -> Action {
     let on = |action, id: u64| Action::on(action, &format!("{id:x}"));
     match change {
-        RosterChange::Reserve(reservation) => {
+        MemberTableChange::Reserve(reservation) => {
             on("reserve member", reservation.id.0).with(reservation.peer_urls.join(","))
         }
-        RosterChange::Promote(id) => on("promote member", id.0),
-        RosterChange::Remove(id) => on("remove member", id.0),
-        RosterChange::Update { id, peer_urls } => on("move member", id.0).with(peer_urls.join(",")),
+        MemberTableChange::Promote(id) => on("promote member", id.0),
+        MemberTableChange::Remove(id) => on("remove member", id.0),
+        MemberTableChange::Update { id, peer_urls } => on("move member", id.0).with(peer_urls.join(",")),
     }
 }
 

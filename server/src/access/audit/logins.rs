@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 const PERIOD: Duration = Duration::from_secs(3600);
 
 /// Maximum number of remembered logins. A further one begins the next period.
-const MOST_LOGINS: usize = 100_000;
+const MAX_LOGINS: usize = 100_000;
 
 /// The logins that have a line in the present period.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ impl KnownLogins {
     /// Returns whether a login gets a line now. One for which there is no room stays new.
     pub(super) fn admit(&self, now: Instant, login: impl Hash, has_room: impl FnOnce() -> bool) -> bool {
         let mut period = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if period.end.is_none_or(|end| now >= end) || period.logins.len() >= MOST_LOGINS {
+        if period.end.is_none_or(|end| now >= end) || period.logins.len() >= MAX_LOGINS {
             period.end = Some(now + PERIOD);
             period.logins.clear();
         }

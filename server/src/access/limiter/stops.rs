@@ -1,11 +1,10 @@
 //! Limits with the rate 0. They also refuse requests that no rate counts, and end open streams.
 
-use raftkv_protocol::internal::Part;
-use raftkv_protocol::{KeySpan, LeaseId, LimitScope, Owner, RateLimit, Request, decode_command};
+use raftkv_node::rights::{Needs, Rights};
+use raftkv_protocol::{KeySpan, LeaseId, LimitScope, Owner, Part, RateLimit, Request, decode_command};
+use raftkv_store::client::Client;
 
 use super::super::Users;
-use crate::client::Client;
-use crate::rights::{Needs, Rights};
 
 /// Returns whether a limit has room for no call.
 pub(in crate::access) fn is_stop(limit: &RateLimit) -> bool {
@@ -82,7 +81,7 @@ fn has_foreign_lease(ids: &[LeaseId], client: &Client, users: &Users) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rights::Need;
+    use raftkv_node::rights::Need;
 
     #[test]
     fn a_limit_covers_the_streams_of_its_client_or_of_its_keys() {

@@ -7,13 +7,13 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::OptionFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use raftkv_node::rights::{Need, Needs, Rights};
 use raftkv_protocol::{Failure, Guard, RuleSource};
 use raftkv_tls::token::Expiry;
 use tokio::task::unconstrained;
 
 use super::super::{Basis, Grants, limiter};
 use super::{Login, LoginError};
-use crate::rights::{Need, Needs, Rights};
 
 /// Longest wait for an expiry without a look at the wall clock, which can jump.
 pub(super) const CLOCK_INTERVAL: Duration = Duration::from_secs(10);

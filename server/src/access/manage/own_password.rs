@@ -4,6 +4,7 @@
 //! user. A new password and the deletion of the user both outdate that guard, so the state machine refuses the
 //! command after either.
 
+use raftkv_node::rights::Need;
 use raftkv_protocol::{
     AuthAnswer, AuthCommand, AuthError, ErrorCode, Failure, Guard, Header, MAX_PASSWORD_BYTES, Password,
     Secret,
@@ -11,7 +12,6 @@ use raftkv_protocol::{
 
 use super::super::{Login, NodeAccess, audit};
 use super::{Served, too_long};
-use crate::rights::Need;
 
 impl Login {
     /// Serves the request of a login that was renewed after a barrier.

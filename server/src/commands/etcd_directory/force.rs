@@ -6,10 +6,11 @@
 
 use std::{fs, io};
 
+use raftkv_node::startup::recovery_mark;
+
 use super::{Directories, lock, steps};
 use crate::commands::recover::recover;
 use crate::error::ServerError;
-use crate::life::recovery_mark;
 use crate::startup::{StorageSettings, storage};
 
 pub(super) const USED: &str = "force-new-cluster.used";

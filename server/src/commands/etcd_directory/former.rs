@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use raftkv_log::disk::RealDisk;
+use raftkv_node::startup::members_in;
 use raftkv_protocol::Member;
 
 use super::steps;
-use crate::disk::RealDisk;
-use crate::life::members_in;
 
 /// The last members in each directory that was moved aside from `own`.
 pub(in crate::commands) fn former_members(own: &Path) -> Vec<Member> {

@@ -35,11 +35,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use raftkv_log::disk::{DataDirectoryError, RealDisk};
+use raftkv_node::startup::recovery_mark::{self, Stage};
+
 use super::etcd_import::{EtcdFiles, FOUND, Fields};
 use super::restore;
-use crate::disk::{DataDirectoryError, RealDisk};
 use crate::error::ServerError;
-use crate::life::recovery_mark::{self, Stage};
 use crate::startup::{StorageSettings, etcd_data};
 use crate::workers::LogListener;
 use decision::{Database, Facts, Own, Plan, Refusal, Seen, Tie};

@@ -35,7 +35,7 @@ pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
 /// Creates, replaces or removes the entry `path`, and syncs its directory.
 pub(super) fn change(path: &Path, act: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     #[cfg(all(test, debug_assertions))]
-    crate::disk::crash::call()?;
+    raftkv_log::disk::crash::call()?;
     act(path).and_then(|()| sync_parent(path)).map_err(at(path))
 }
 

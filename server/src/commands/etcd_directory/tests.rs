@@ -2,12 +2,12 @@
 
 use std::fs;
 
+use raftkv_node::data_directory::identity;
 use raftkv_protocol::NodeId;
 use tempfile::TempDir;
 
 use super::*;
 use crate::commands::recover::tests::{open, retried, survivor};
-use crate::data_directory::identity;
 
 /// The directories of one member. The identity of its first data is [`FIRST`].
 struct Site {
@@ -157,7 +157,7 @@ impl Site {
 /// Crashes a start at each of its file operations, starts again, and checks the result.
 #[cfg(debug_assertions)]
 fn sweep(make: impl Fn() -> Site, is_forced: bool, check: impl Fn(&Site)) {
-    use crate::disk::crash;
+    use raftkv_log::disk::crash;
 
     let whole = make();
     crash::after(u64::MAX);

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
+use raftkv_log::disk::{RealDisk, SmallFile, SmallFileError};
 use serde::{Deserialize, Serialize};
 
 use super::decision::Tie;
 use super::steps;
-use crate::disk::{RealDisk, SmallFile, SmallFileError};
 
 pub(super) const FILE: SmallFile = SmallFile {
     name: "etcd.tie",

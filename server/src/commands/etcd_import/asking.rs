@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use raftkv_log::disk::SmallFile;
 use raftkv_protocol::{Address, Revision, urls_contain};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -16,7 +17,6 @@ use tokio::time::timeout;
 use super::super::restore::NewFiles;
 use super::meeting::{Answer, Ballot, Doubt, Meeting, Obstacle, Peer, Statement, Step, View};
 use crate::config::HostPort;
-use crate::disk::SmallFile;
 use crate::error::ServerError;
 use crate::startup::{listeners, systemd};
 use crate::transport::survey::{self, Greeting};

@@ -10,12 +10,12 @@ use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthError, CheckedCommand, Command, ErrorCode, KeySpan, LeaseId,
     MAX_TTL_MS, Password, PasswordHash, RangeRequest, Request, Revision, Secret, Txn,
 };
+use raftkv_store::{AuthState, Outcome, Store};
 
 use super::loading::{Target, enabling, limits};
 use crate::access::Grants;
 use crate::error::ServerError;
 use crate::etcd::encode_write;
-use crate::store::{AuthState, Outcome, Store};
 
 /// etcd refuses a lease with a longer time to live.
 const MAX_ETCD_TTL_SECONDS: i64 = 9_000_000_000;

@@ -4,11 +4,11 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 use raftkv_etcd_data::{Database, Log};
+use raftkv_log::disk::SmallFile;
 
 use super::EtcdFiles;
 use super::loading::unusable;
 use super::meeting::Report;
-use crate::disk::SmallFile;
 use crate::error::ServerError;
 
 /// The state in which this node has found etcd's files. Its fields are a [`Report`]. It is removed when

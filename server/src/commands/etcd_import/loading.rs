@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
 use raftkv_etcd_data::{Alarm, Database, LogEntry, Summary};
+use raftkv_log::disk::RealDisk;
+use raftkv_log::membership::{MemberTable, Membership};
+use raftkv_node::recovery::{Loader, StateFiles};
 use raftkv_protocol::{
     Answer, AuthAnswer, AuthCommand, AuthImport, CheckedCommand, Command, ErrorCode, Guard, Hold,
     ImportedUser, LeaseId, Limits, Member, Replay, Revision, Role, SigningKey,
 };
+use raftkv_store::base::{CompactionStep, LsmBase};
+use raftkv_store::history::History;
+use raftkv_store::{Outcome, ScrubNumber, ScrubParams, Store, StoreNumber};
 
 use super::super::restore::NewFiles;
 use super::entries::{self, Replayer};
-use crate::disk::RealDisk;
 use crate::error::ServerError;
-use crate::membership::{Membership, Roster};
-use crate::recovery::{Loader, StateFiles};
 use crate::startup::systemd;
-use crate::store::base::{CompactionStep, LsmBase};
-use crate::store::history::History;
-use crate::store::{Outcome, ScrubNumber, ScrubWanted, Store, StoreNumber};
 
 /// Interval between log lines about the progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -101,7 +101,7 @@ impl Source {
     pub(in crate::commands) fn load(
         self,
         new: &NewFiles<'_>,
-        members: (Member, &Roster),
+        members: (Member, &MemberTable),
     ) -> Result<History<RealDisk>, ServerError> {
         let (history, ()) = self.load_then(new, members, false, |_| Ok(()))?;
         Ok(history)
@@ -111,7 +111,7 @@ impl Source {
     pub(super) fn load_and_hash(
         self,
         new: &NewFiles<'_>,
-        members: (Member, &Roster),
+        members: (Member, &MemberTable),
         is_held: bool,
     ) -> Result<(History<RealDisk>, u64), ServerError> {
         self.load_then(new, members, is_held, |store| hash(store, &new.base))
@@ -120,7 +120,7 @@ impl Source {
     fn load_then<T>(
         mut self,
         new: &NewFiles<'_>,
-        (member, roster): (Member, &Roster),
+        (member, roster): (Member, &MemberTable),
         is_held: bool,
         inspect: impl FnOnce(&Store) -> Result<T, ServerError>,
     ) -> Result<(History<RealDisk>, T), ServerError> {
@@ -310,7 +310,7 @@ fn hash(store: &Store, base: &LsmBase) -> Result<u64, ServerError> {
     hash.update(&store.revision().0.to_le_bytes());
     let mut next = Some(Bytes::new());
     while let Some(from) = next {
-        let wanted = ScrubWanted {
+        let wanted = ScrubParams {
             from,
             max_keys: u32::MAX,
             max_bytes: u32::MAX,

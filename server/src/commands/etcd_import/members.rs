@@ -1,12 +1,12 @@
 //! Decides which members of etcd take part in the meeting, and which get a place in the new cluster.
 
 use raftkv_etcd_data::{Cluster, Member as EtcdMember};
+use raftkv_log::membership::MemberTable;
 use raftkv_protocol::{MAX_URLS, Member, MemberId, Promotion, Reservation, Urls, are_peer_urls};
 
 use super::Others;
 use super::meeting::{Peer, Report, View};
 use crate::config::EtcdSettings;
-use crate::membership::Roster;
 
 /// The members of an import, after all checks.
 pub(super) struct Plan {
@@ -79,8 +79,8 @@ impl Plan {
     }
 
     /// Keeps the ids and URLs of etcd's members: for this node, and in reservations for the others.
-    pub(super) fn roster(&self, node: &Member) -> Roster {
-        let mut roster = Roster::default();
+    pub(super) fn roster(&self, node: &Member) -> MemberTable {
+        let mut roster = MemberTable::default();
         let own = self.view.own.member;
         let urls = self.view.member(own).map(|own| own.urls.clone());
         roster.describe(

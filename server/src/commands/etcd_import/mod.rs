@@ -26,16 +26,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftkv_etcd_data::{Cluster, Database, Log};
+use raftkv_log::disk::RealDisk;
+use raftkv_node::recovery::Succession;
 use raftkv_protocol::{Address, Revision};
+use raftkv_store::history::History;
 
 use super::restore::{self, NewFiles};
 use crate::config::{EtcdSettings, HostPort, InvalidAddress};
-use crate::disk::RealDisk;
 use crate::error::ServerError;
 use crate::logging::excerpt;
-use crate::recovery::Succession;
 use crate::startup::ServerSettings;
-use crate::store::history::History;
 use crate::transport::Tls;
 pub(super) use asking::BALLOT;
 use asking::{Asking, Outcome};

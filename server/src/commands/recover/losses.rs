@@ -12,10 +12,9 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raftkv_node::recovery::Loss;
 use raftkv_protocol::KeySpan;
 use serde_json::{Map, Value};
-
-use crate::recovery::Loss;
 
 pub(super) const LOST: &str = "lost.txt";
 pub(super) const DOUBTFUL: &str = "doubtful.jsonl";

@@ -14,22 +14,22 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use raftkv_log::disk::{DataDirectoryError, Folders, RealDisk, SmallFileError};
+use raftkv_node::data_directory::identity::{self, IdentityError};
+use raftkv_node::data_directory::quarantine;
+use raftkv_node::recovery::{Remains, SalvageTarget};
+use raftkv_node::startup::recovery_mark::{self, RecoveryMark, Stage};
+use raftkv_node::startup::{self, RealDirectory, base_directory};
 use raftkv_protocol::{Member, NodeId, NodeName, SigningKey};
+use raftkv_store::base::{BaseConfig, LsmBase};
+use raftkv_store::{StoreError, StoreNumber, current_store, make_current};
 
 use super::losses::{self, Losses};
 use super::{new_mark, nothing_in, random, server_error};
 use crate::config::HostPort;
-use crate::data_directory::identity::IdentityError;
-use crate::data_directory::{identity, quarantine};
-use crate::disk::{DataDirectoryError, Folders, RealDisk, SmallFileError};
 use crate::error::ServerError;
-use crate::life::recovery_mark::{self, RecoveryMark, Stage};
-use crate::life::{self, RealDirectory, base_directory};
-use crate::recovery::{Remains, SalvageTarget};
 use crate::startup::StorageSettings;
 use crate::startup::damage::stores_in;
-use crate::store::base::{BaseConfig, LsmBase};
-use crate::store::{StoreError, StoreNumber, current_store, make_current};
 
 const POINTER: &str = "store.current";
 /// A file beside the old ones.
@@ -132,7 +132,7 @@ pub(super) fn run(
     };
     let refused = |fault| ServerError::of(directory, fault);
     if moving(directory, mark).exists() {
-        life::move_aside(&files, &moving_name(mark), &aside_name(mark)).map_err(refused)?;
+        startup::move_aside(&files, &moving_name(mark), &aside_name(mark)).map_err(refused)?;
     }
     if others.is_empty() && aside.join(NEEDS_OTHERS).exists() {
         return Err(refusal(
@@ -140,7 +140,7 @@ pub(super) fn run(
             "it has begun with other directories: repeat it with --salvage and each --with",
         ));
     }
-    life::remove_files(&files).map_err(refused)?;
+    startup::remove_files(&files).map_err(refused)?;
     let (own, name) = survey(&aside, &RealDisk::open(&aside)?)?;
     let others = survey_others(&own, others)?;
     let remains = own

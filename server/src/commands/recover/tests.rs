@@ -13,15 +13,15 @@ mod several;
 use std::panic::catch_unwind;
 use std::time::{Duration, Instant};
 
+use raftkv_log::disk::DataDirectoryError;
+use raftkv_log::{Log, LogOwner};
+use raftkv_node::data_directory::quarantine;
+use raftkv_node::recovery::{LEAP_STEP, configuration_at, leap_into};
 use raftkv_protocol::{Address, CheckedCommand, Command, Condition, Limits, Member};
 use raftkv_raft::{Entry, EntryId, EntryKind, HardState, Index, Stamp, Term, Write, WriteNumber};
+use raftkv_replica::{Finding, Hashes, Quarantine};
 
 use super::*;
-use crate::data_directory::quarantine;
-use crate::disk::DataDirectoryError;
-use crate::log::{Log, LogOwner};
-use crate::recovery::{LEAP_STEP, configuration_at, leap_into};
-use crate::replica::{Finding, Hashes, Quarantine};
 
 const OLD_CLUSTER: ClusterId = ClusterId(7);
 const OLD_IDENTITY: NodeId = NodeId(11);
@@ -163,11 +163,11 @@ fn assert_recovered(directory: &Path) {
     let state = storage.restored.expect("a state").state.expect("in the base");
     // Revision 1 is that of the empty store. A crash at the very end leaves a new cluster, which is then
     // recovered once more.
-    let Revision(revision) = state.flush_metadata.revision;
+    let Revision(revision) = state.checkpoint.revision;
     assert_eq!(revision % LEAP_STEP, KEYS + 1, "an acknowledged write is lost");
     let leap = leap_into(membership.cluster);
     assert!(revision > leap, "revisions that may be lost are given again");
-    assert!(state.flush_metadata.names_from >= leap, "and so are names");
+    assert!(state.checkpoint.names_from >= leap, "and so are names");
     assert_eq!(
         storage.store.history.oldest_kept(),
         Revision(1),
@@ -221,7 +221,7 @@ fn a_directory_in_quarantine_is_not_recovered_from_unless_the_operator_takes_tha
 #[cfg(debug_assertions)]
 #[test]
 fn p01_a_crash_at_any_call_to_the_disk_leaves_the_old_member_or_the_new_cluster() {
-    use crate::disk::crash;
+    use raftkv_log::disk::crash;
 
     let whole = tempfile::tempdir().expect("a directory");
     survivor(whole.path());

@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::digest::{Context, SHA256};
-use raftkv_protocol::internal::shell_word;
+use raftkv_protocol::shell_word;
 use raftkv_tls::encryption::{SecretKeys, Unlocked};
 
 /// The clear content of a file, and the hash of all that was read from it.

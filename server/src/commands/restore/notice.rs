@@ -2,12 +2,12 @@
 
 use std::fmt;
 
+use raftkv_node::startup::base_directory;
 use raftkv_protocol::format_utc;
+use raftkv_store::base::{Base, LsmBase};
+use raftkv_store::{StoreError, StoreNumber, checkpoint_in, tables_in};
 
-use crate::life::base_directory;
 use crate::startup::StorageSettings;
-use crate::store::base::{Base, LsmBase};
-use crate::store::{StoreError, StoreNumber, flush_metadata_in, tables_in};
 
 /// Maximum number of users, and of tokens, that are named.
 const MAX_NAMES: usize = 20;
@@ -39,7 +39,7 @@ impl Notice {
             &config.base,
         )?;
         let view = base.view()?;
-        let (metadata, tables) = (flush_metadata_in(&view)?, tables_in(&view)?);
+        let (metadata, tables) = (checkpoint_in(&view)?, tables_in(&view)?);
         let (auth, shown) = (tables.auth(), |name: &str| name.escape_debug().to_string());
         let tokens = auth
             .tokens()

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 
+use raftkv_log::disk::DataDirectoryError;
+use raftkv_store::snapshot::{Position, Source, backup_title, positions_of};
 use tempfile::TempDir;
 
 use super::super::recover::tests::{flushed, open};
 use super::*;
-use crate::disk::DataDirectoryError;
 use crate::startup::storage;
-use crate::store::snapshot::{Position, Source, backup_title, positions_of};
 
 /// A backup as written by `kvctl backup`.
 fn backup(elsewhere: &Path) -> PathBuf {

@@ -24,7 +24,7 @@ impl Rule {
             _ => format!(" unless `{}`", values.join("`, `")),
         };
         match self {
-            Limit(setting, most) => format!("Sets `--{setting}` to the nearest value from 1 to {most}."),
+            Limit(setting, max) => format!("Sets `--{setting}` to the nearest value from 1 to {max}."),
             Translated(text) => format!("{text}."),
             Ignored(reason) => format!("No effect: {reason}."),
             Missing(values, text) => format!("Warning{}: {text}.", unless(values)),

@@ -30,7 +30,7 @@ const ELECTION_TIMEOUTS_MS: RangeInclusive<u64> = 300..=60_000;
 
 /// The costs that bcrypt defines, and the highest of them that the table of users stores.
 const BCRYPT_COSTS: RangeInclusive<u64> = 4..=31;
-const MOST_BCRYPT_COST: u64 = 16;
+const MAX_BCRYPT_COST: u64 = 16;
 
 /// The result of the translation.
 #[derive(Debug)]
@@ -202,8 +202,8 @@ impl Translator {
             let origin = &value.origin;
             match value.flag.rule {
                 Rule::Translated(_) => drop(self.given.values.insert(name, value)),
-                Rule::Limit(setting, most) => {
-                    let nearest = self.nearest(&value, 1..=most as u64)?;
+                Rule::Limit(setting, max) => {
+                    let nearest = self.nearest(&value, 1..=max as u64)?;
                     self.set(setting, nearest, &value);
                 }
                 Rule::Ignored(reason) => self.notes.push(format!("{origin} has no effect: {reason}")),
@@ -254,7 +254,7 @@ impl Translator {
             ));
             return Ok(None);
         }
-        Ok(Some(self.nearest(&cost, 0..=MOST_BCRYPT_COST)? as u32))
+        Ok(Some(self.nearest(&cost, 0..=MAX_BCRYPT_COST)? as u32))
     }
 
     fn timing(&mut self) -> Result<()> {

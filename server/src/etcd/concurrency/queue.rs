@@ -13,10 +13,12 @@ use raftkv_etcd::messages::{
     SortOrder,
 };
 use raftkv_etcd::{Code, Status};
+use raftkv_node::rights::Need;
 use raftkv_protocol::{
     self as native, Answer, CheckedCommand, Command, Compare, KeySpan, Keys, Op, Owner, Relation, Request,
     Revision, Shape, Test, Txn, TxnResult,
 };
+use raftkv_store::LOCK_KEY_OWNER;
 use tokio::sync::oneshot;
 
 use super::{by_age, created_at, deletion, next_change, participants};
@@ -24,8 +26,6 @@ use crate::etcd::range::range;
 use crate::etcd::session::Session;
 use crate::etcd::txn::{execute, put_op};
 use crate::etcd::{Result, errors, lease, records};
-use crate::rights::Need;
-use crate::store::LOCK_KEY_OWNER;
 
 /// Time to live in seconds for a participant without a lease, as in etcd.
 const DEFAULT_TTL: i64 = 60;

@@ -12,6 +12,7 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use futures_util::stream::{self, Stream, TryStreamExt};
 use raftkv_etcd::messages::{Lease, LeaseResponse};
+use raftkv_node::rights::Need;
 use raftkv_protocol::{Answer, Command, Header, LeaseId};
 use tokio::time::{Instant, timeout};
 
@@ -19,14 +20,13 @@ use super::{check_rate_0, granted_seconds, look_up};
 use crate::etcd::call::Requests;
 use crate::etcd::session::Session;
 use crate::etcd::{Result, errors, records};
-use crate::rights::Need;
 use crate::runtime::Absence;
 
 /// Maximum number of renewals in one log entry.
 const RENEWALS_AT_ONCE: usize = 1000;
 
 /// Number of waiting renewals from which a stream takes no more requests.
-const MOST_WAITING: usize = 100_000;
+const MAX_WAITING: usize = 100_000;
 
 /// Time for which renewals hold up the later ones of their stream.
 const PATIENCE: Duration = Duration::from_millis(250);
@@ -77,7 +77,7 @@ impl Renewer {
                 let leases = self.waiting.drain(..count).collect();
                 self.under_way = Some(renew_patiently(self.session.clone(), leases).boxed());
             }
-            let has_room = self.waiting.len() < MOST_WAITING;
+            let has_room = self.waiting.len() < MAX_WAITING;
             let requests = self.requests.as_mut().filter(|_| has_room);
             tokio::select! {
                 biased;

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use crate::replica::DiskStatistics;
+use raftkv_replica::DiskStatistics;
+
 use crate::runtime::Scratch;
 
 /// The space of one temporary file.

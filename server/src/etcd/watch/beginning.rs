@@ -1,7 +1,8 @@
 //! The number of watches that begin together. All other calls wait behind them in the queues of the threads, so the
 //! streams of a node share a limit.
 
-use crate::client::ClientKey;
+use raftkv_store::client::ClientKey;
+
 use crate::permits::{Permit, Permits};
 
 /// Maximum number of watches of one stream that begin together.

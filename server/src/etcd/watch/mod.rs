@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream, Stream, StreamExt};
 use raftkv_etcd::messages::{FilterType, WatchCreateRequest, WatchRequest, WatchResponse};
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{self as native, ErrorCode, Header, Request, RequestId, Revision, WatchStart};
+use raftkv_node::rights::Need;
+use raftkv_protocol::{self as native, ErrorCode, Header, Reason, Request, RequestId, Revision, WatchStart};
 
 use self::beginning::Allowance;
 use self::sharing::Unsent;
@@ -26,7 +26,6 @@ use super::call::Requests;
 use super::session::Session;
 use super::{Result, errors, records};
 use crate::access::Login;
-use crate::rights::Need;
 use crate::runtime::WatchSet;
 use crate::workers::{Delivery, Received, SharedPart};
 

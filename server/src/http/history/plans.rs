@@ -11,14 +11,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_protocol::internal::{UndoPlan, UndoSubject};
-use raftkv_protocol::{DiffPage, ErrorCode, Failure, HistoryEpoch};
+use raftkv_protocol::{DiffPage, ErrorCode, Failure, HistoryEpoch, UndoPlan, UndoSubject};
+use raftkv_store::client::ClientKey;
+use raftkv_store::shares::Shares;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-use crate::client::ClientKey;
 use crate::runtime::Scratch;
-use crate::shares::Shares;
 
 /// Maximum number of plans of a node.
 const MAX_PLANS: u64 = 8;

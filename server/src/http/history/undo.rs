@@ -3,13 +3,10 @@
 use std::sync::Arc;
 
 use axum::extract::{Extension, Request as HttpRequest};
-use raftkv_protocol::internal::{
-    Exchange, LastChange, UndoBatch, UndoCapacity, UndoEffect, UndoOptions, UndoReader, UndoStep,
-    UndoSubject, undo_permission_check,
-};
 use raftkv_protocol::{
-    At, DiffPage, ErrorCode, Failure, Header, HistoryEpoch, HistoryRequest, HistorySubject, KeySpan, Request,
-    Revision, Revisions, UndoAction,
+    At, DiffPage, ErrorCode, Exchange, Failure, Header, HistoryEpoch, HistoryRequest, HistorySubject,
+    KeySpan, LastChange, Request, Revision, Revisions, UndoAction, UndoBatch, UndoCapacity, UndoEffect,
+    UndoOptions, UndoReader, UndoStep, UndoSubject, undo_permission_check,
 };
 
 use super::cursor;

@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::http::Uri;
 use axum::response::IntoResponse;
 use bytes::Bytes;
+use raftkv_node::rights::Need;
 use raftkv_protocol::{RangePage, RangeRequest, UsageRanking};
 
 use crate::http::answer::{self, json_bytes};
@@ -19,7 +20,6 @@ use crate::http::parameter::{self, Parameter};
 use crate::http::query::{Query, refused};
 use crate::http::read::ReadOf;
 use crate::http::read_state::ReadState;
-use crate::rights::Need;
 
 const DEFAULT_ENTRIES: u64 = 100;
 const MAX_ENTRIES: u64 = 1000;

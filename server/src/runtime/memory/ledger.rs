@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use raftkv_store::client::ClientKey;
+use raftkv_store::shares::{self, Shares};
+
 use super::Transfer;
 use super::slow::{Awaited, CHECK_INTERVAL};
-use crate::client::ClientKey;
 use crate::permits::{Turn, Turns};
-use crate::shares::{self, Shares};
 use crate::sync::Notify;
 
 /// Size up to which a message is small.
@@ -24,7 +25,7 @@ const ROOM: [u64; 2] = [SMALL_ROOM, LARGE_ROOM];
 const SHORT_TIMES: u64 = 8;
 
 /// Size of the large messages beyond which connections are closed at once, however fast they are.
-const MOST_FORCED: u64 = 192 << 20;
+const MAX_FORCED: u64 = 192 << 20;
 
 /// The right of a reservation to grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -255,9 +256,9 @@ impl Ledger {
             })
     }
 
-    /// The connections with the oldest messages of the largest share, as far as they exceed [`MOST_FORCED`].
+    /// The connections with the oldest messages of the largest share, as far as they exceed [`MAX_FORCED`].
     fn excessive_clients(&self) -> Vec<Transfer> {
-        let mut excess = self.shares[1].total().saturating_sub(MOST_FORCED);
+        let mut excess = self.shares[1].total().saturating_sub(MAX_FORCED);
         let mut clients = Vec::new();
         let Some((owner, _)) = (excess > 0).then(|| self.shares[1].largest()).flatten() else {
             return clients;

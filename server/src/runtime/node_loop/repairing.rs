@@ -1,12 +1,13 @@
-//! The loop's part in the repair of a damaged state (`replica/repair/state_repair.rs`).
+//! The loop's part in the repair of a damaged state (`replica/repair/state.rs`).
 
 use std::thread::JoinHandle;
 
+use raftkv_node::jobs::ReceivedStore;
+use raftkv_replica::{Handled, Input};
+use raftkv_store::{StoreError, StoreNumber};
+
 use super::NodeLoop;
 use crate::error::ServerError;
-use crate::internal::{Handled, Input};
-use crate::jobs::ReceivedStore;
-use crate::store::{StoreError, StoreNumber};
 use crate::workers::StoreWorkers;
 
 impl NodeLoop {

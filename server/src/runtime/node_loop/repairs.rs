@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{Repair, RepairKind, RepairStep};
 use raftkv_raft::Time;
+use raftkv_replica::Input;
 
 use super::NodeLoop;
-use crate::internal::Input;
 
 /// Minimum interval between two log lines about the same step.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -5,15 +5,13 @@ use std::time::{Duration, SystemTime};
 
 use raftkv_protocol::{PeerMessage, RaftBody};
 use raftkv_raft::{Index, Time};
+use raftkv_replica::{Input, LogEvent, Restart, Warning};
+use raftkv_store::Store;
 use tracing::info;
 
 use super::NodeLoop;
 use crate::error::ServerError;
-use crate::internal::Input;
-use crate::internal::Restart;
 use crate::metrics::Statistics;
-use crate::replica::{LogEvent, Warning};
-use crate::store::Store;
 
 /// Interval between log lines about the progress of a received snapshot.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);

@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use raftkv_protocol::{ErrorCode, Failure, Grouping, TOP_SAMPLE, Top};
+use raftkv_store::client::Client;
 
 use super::super::{Inbox, MemoryBudget};
 use super::NodeLoop;
-use crate::client::Client;
 use crate::load::Sampling;
 use crate::queues::{Clock, TopQuestion};
 use crate::transport::{NodeContext, top_of_others};

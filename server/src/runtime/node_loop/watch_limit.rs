@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::Failure;
-use raftkv_protocol::internal::Reason;
+use raftkv_protocol::{Failure, Reason};
 use raftkv_raft::Time;
+use raftkv_store::watch::Place;
 
 use super::super::node_handle::Watcher;
 use super::NodeLoop;
-use crate::watch::Place;
 
 /// Shortest interval between two warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,16 +1,15 @@
 //! Passes applied events and new watches to the watch thread.
 
 use raftkv_protocol::{Response, Revision, WatchStart};
+use raftkv_replica::{Input, WatchBegin};
+use raftkv_store::Store;
+use raftkv_store::base::Base;
+use raftkv_store::history::EventBlock;
+use raftkv_store::watch::{Begin, Start};
 
 use super::super::pending::{Origin, Waiting};
 use super::NodeLoop;
 use crate::error::ServerError;
-use crate::internal::Input;
-use crate::replica::WatchBegin;
-use crate::store::Store;
-use crate::store::base::Base;
-use crate::store::history::EventBlock;
-use crate::watch::{Begin, Start};
 use crate::workers::Beginning;
 
 /// Number of free places below which no watch is promised. Promised watches take their places later.

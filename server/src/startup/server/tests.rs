@@ -3,7 +3,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::disk::hang::Hang;
+use raftkv_log::disk::hang::Hang;
+
 use crate::testing::TestServer;
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -5,10 +5,10 @@ mod flipped_bits;
 use std::path::Path;
 
 use raftkv_protocol::Revision;
+use raftkv_store::{StoreNumber, make_current};
 
 use super::*;
 use crate::commands::recover::tests::{flushed, open};
-use crate::store::{StoreNumber, make_current};
 
 /// Names of the files of history and of the LSM stores.
 fn files_of_state(directory: &Path) -> Vec<String> {
@@ -44,7 +44,7 @@ fn start_without(missing: &str) -> ServerError {
     assert_eq!(files_of_state(directory.path()), whole);
     let storage = open(directory.path()).expect("everything is there again");
     let state = storage.restored.expect("a log").state.expect("a state");
-    assert!(state.flush_metadata.revision > Revision(1));
+    assert!(state.checkpoint.revision > Revision(1));
     refused
 }
 

@@ -12,8 +12,8 @@ impl Usage for Silent {
     }
 }
 
-fn port(most: usize) -> ConnectionLimit {
-    ConnectionLimit::new("test", most, FileBudget::new(1000))
+fn port(max: usize) -> ConnectionLimit {
+    ConnectionLimit::new("test", max, FileBudget::new(1000))
 }
 
 fn address(number: u8) -> ClientKey {

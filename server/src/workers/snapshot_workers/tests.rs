@@ -1,6 +1,7 @@
+use raftkv_node::startup::base_directory;
+
 use super::*;
 use crate::commands::recover::tests::{flushed, open};
-use crate::life::base_directory;
 
 #[test]
 fn the_room_that_a_snapshot_held_comes_back_when_it_is_closed() {

@@ -12,8 +12,8 @@ use super::hub::{Effect, Hub, Output};
 use super::parts::{EVENT_OVERHEAD_BYTES, Made};
 use super::phases::{Phase, Snapshot};
 use super::reader::Records;
-use crate::store::StoreError;
-use crate::store::history::Event;
+use crate::StoreError;
+use crate::history::Event;
 
 /// A range of revisions in history, over all keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum WindowRead {
 
 /// Request for a page of the state that a watch begins with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PageWanted {
+pub struct PageParams {
     /// Watch that receives the page.
     pub watch: WatchId,
     /// Keys that the watch covers.
@@ -90,7 +90,7 @@ impl Hub {
     /// Position of the next watch that can receive events. Its queue may have filled up since it became ready.
     fn next_ready(&mut self) -> Option<Revision> {
         loop {
-            let next = self.ready.range((self.sweep, WatchId(0))..).next();
+            let next = self.ready.range((self.chunked, WatchId(0))..).next();
             let (from, id) = next.or(self.ready.first()).copied()?;
             if self.has_room(self.watches.get(id.0).expect("a ready watch exists")) {
                 return Some(from);
@@ -129,7 +129,7 @@ impl Hub {
                 };
                 self.deliver(round, &events, records, out)?;
                 self.reading = None;
-                self.sweep = Revision(through.0 + 1);
+                self.chunked = Revision(through.0 + 1);
             }
         }
         Ok(())
@@ -188,7 +188,7 @@ impl Hub {
     }
 
     /// Next page of a snapshot to read; the result is passed to [`Hub::page_read`]. Watches take turns.
-    pub fn next_page(&mut self) -> Option<PageWanted> {
+    pub fn next_page(&mut self) -> Option<PageParams> {
         let after_last = self.paging.range(WatchId(self.last_paged.0.saturating_add(1))..);
         let id = after_last.copied().next().or(self.paging.first().copied())?;
         self.paging.remove(&id);
@@ -197,7 +197,7 @@ impl Hub {
         snapshot.is_read = true;
         let after = snapshot.after.clone();
         let group = self.watches.get(id.0)?.group;
-        Some(PageWanted {
+        Some(PageParams {
             watch: id,
             span: self.groups.wish(group).span.clone(),
             after,

@@ -13,8 +13,8 @@ use super::parts::{Bounds, Conflation, Looked, Made};
 use super::phases::Phase;
 use super::reader::Records;
 use super::{WatchId, compacted};
-use crate::store::StoreError;
-use crate::store::history::{Event, EventBlock, HistoryError};
+use crate::StoreError;
+use crate::history::{Event, EventBlock, HistoryError};
 
 /// Properties of events that are delivered together.
 #[derive(Clone, Copy, Debug)]
@@ -186,7 +186,7 @@ impl Hub {
                 let bounds = Bounds {
                     through: round.through,
                     part_bytes: self.part_bytes(),
-                    most_bytes: members
+                    max_bytes: members
                         .iter()
                         .map(|id| self.message_limit(*id))
                         .max()
@@ -296,7 +296,7 @@ impl Hub {
         planted!("watch_part_without_a_limit" => return u64::MAX);
         let limit = self.settings.max_message_bytes;
         let is_metered = self.watches.get(id.0).is_none_or(|watch| watch.is_metered);
-        match is_metered || !self.held.has_room_for(self.parts_made, &self.settings) {
+        match is_metered || !self.held.has_free_space_for(self.parts_made, &self.settings) {
             true => limit,
             false => limit.saturating_mul(UNMETERED_FACTOR),
         }

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftkv_log::disk::Disk;
 use raftkv_protocol::{Previous, Record};
 use raftkv_raft::Time;
 
@@ -15,10 +16,9 @@ use super::hub::{Hub, Output};
 use super::parts::passes;
 use super::reader::{Reader, Records};
 use super::recent::{Change, change, content_bytes};
-use crate::disk::Disk;
-use crate::store::base::Base;
-use crate::store::history::{Event, EventBlock, HistoryError};
-use crate::store::{Slot, StoreError};
+use crate::base::Base;
+use crate::history::{Event, EventBlock, HistoryError};
+use crate::{Slot, StoreError};
 
 /// A window whose previous records are being read.
 #[derive(Debug)]

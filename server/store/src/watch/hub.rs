@@ -135,7 +135,7 @@ pub struct Hub {
     /// Watch that received the last page.
     pub(super) last_paged: WatchId,
     /// End of the last window. The next one begins with the next watch at or after this revision.
-    pub(super) sweep: Revision,
+    pub(super) chunked: Revision,
     pub(super) reading: Option<Window>,
     pub(super) loading: Option<Loading>,
     /// Time of the next check of each watch; at most one entry for each.

@@ -76,7 +76,7 @@ mod slots;
 mod tests;
 
 pub use catching_up::compacted;
-pub use catching_up::{Page, PageWanted, Window, WindowRead};
+pub use catching_up::{Page, PageParams, Window, WindowRead};
 pub use hub::{Begin, Effect, Hub, HubSettings, Output, Start};
 pub use places::{Place, Places};
 pub use queues::shared_charge;

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use raftkv_protocol::{EventFilter, KeyValue, PartKind, Previous, Record, Revision, WatchEvent, WatchPart};
 
 use super::reader::Records;
-use crate::store::history::{Event, HistoryError};
-use crate::store::{Lineage, Slot};
+use crate::history::{Event, HistoryError};
+use crate::{Lineage, Slot};
 
 /// Maximum size of an event in a message without its keys and values, in bytes.
 pub(super) const EVENT_OVERHEAD_BYTES: u64 = 96;
@@ -136,16 +136,16 @@ impl<'a, R: Records> Looked<'a, R> {
         })
     }
 
-    /// Do more than `most` of the events at `indices` need a read for their previous record?
-    pub(super) fn lacks_previous(&self, filter: EventFilter, indices: &[u32], most: usize) -> bool {
+    /// Do more than `max` of the events at `indices` need a read for their previous record?
+    pub(super) fn lacks_previous(&self, filter: EventFilter, indices: &[u32], max: usize) -> bool {
         let events = indices.iter().map(|index| &self.events[*index as usize]);
         let mut lacking =
             events.filter(|event| passes(filter, &event.slot) && !self.records.has_previous(event));
-        indices.len() > most && lacking.nth(most).is_some()
+        indices.len() > max && lacking.nth(max).is_some()
     }
 
     /// Creates the parts of the events at `indices`, each when it is needed. The last part is complete up to
-    /// `through`. Returns none if the filter removes all events. A part that exceeds `most_bytes` is incomplete, and
+    /// `through`. Returns none if the filter removes all events. A part that exceeds `max_bytes` is incomplete, and
     /// must end its watches.
     pub(super) fn parts(
         &self,
@@ -181,7 +181,7 @@ impl<'a, R: Records> Looked<'a, R> {
                         return Ok(made);
                     }
                     made.push(event);
-                    if made.size_bytes > bounds.most_bytes {
+                    if made.size_bytes > bounds.max_bytes {
                         return Ok(made);
                     }
                 }
@@ -212,7 +212,7 @@ pub(super) struct Bounds {
     /// Size in bytes at which a part ends, with the next revision.
     pub(super) part_bytes: u64,
     /// Size of the largest message that one of the watches takes, in bytes.
-    pub(super) most_bytes: u64,
+    pub(super) max_bytes: u64,
 }
 
 pub(super) fn passes(filter: EventFilter, slot: &Slot) -> bool {

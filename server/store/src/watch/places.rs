@@ -104,20 +104,20 @@ mod tests {
             let client = ClientKey::Address([192, 0, 2, rng.u8(..12).saturating_sub(7)].into());
             let count =
                 |client: &ClientKey| model.iter().filter(|(_, place)| place.client == *client).count();
-            let most = model
+            let max = model
                 .iter()
                 .map(|(_, place)| count(&place.client))
                 .max()
                 .unwrap_or(0);
             let (own, is_full) = (count(&client), model.len() == LIMIT);
             let Some((place, displaced)) = places.take(client, watch, LIMIT as u64) else {
-                assert!(is_full && own + 1 >= most);
+                assert!(is_full && own + 1 >= max);
                 refusals += 1;
                 continue;
             };
             assert_eq!(displaced.is_some(), is_full);
             if let Some(lost) = model.iter().position(|(watch, _)| Some(*watch) == displaced) {
-                assert!(count(&model[lost].1.client) == most && own + 1 < most);
+                assert!(count(&model[lost].1.client) == max && own + 1 < max);
                 let (_, former) = model.remove(lost);
                 assert!(
                     model[lost..]

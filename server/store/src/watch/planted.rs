@@ -1,8 +1,9 @@
 //! The wrong logic of the planted bugs of watches.
 
+use raftkv_log::disk::Disk;
+
 use super::{Reader, Window, WindowRead};
-use crate::disk::Disk;
-use crate::store::base::Base;
+use crate::base::Base;
 
 impl<D: Disk, B: Base> Reader<D, B> {
     /// Answers a read as if the window had no events.

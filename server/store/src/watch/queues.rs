@@ -85,7 +85,7 @@ pub(super) struct Held {
 
 impl Held {
     /// Returns whether the budget is not used up, or includes this part already.
-    pub(super) fn has_room_for(&self, part: u64, settings: &HubSettings) -> bool {
+    pub(super) fn has_free_space_for(&self, part: u64, settings: &HubSettings) -> bool {
         self.bytes < settings.max_held_bytes || self.last_part == part
     }
 
@@ -251,7 +251,7 @@ impl Hub {
         true
     }
 
-    /// Lets the connections continue whose large parts have room now.
+    /// Lets the connections continue whose large parts have free space now.
     pub(super) fn wake_for_large_parts(&mut self) {
         for connection in self.large_parts.next_turn(self.settings.max_held_bytes) {
             if let Some(this) = self.connections.get_mut(&connection) {

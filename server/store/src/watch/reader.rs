@@ -4,16 +4,16 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
 
+use raftkv_log::disk::Disk;
 use raftkv_protocol::{KeySpan, KeyValue, Record, Revision, key_after};
 use raftkv_raft::simulation::planted;
 
-use super::catching_up::{Page, PageWanted, Window, WindowRead};
+use super::catching_up::{Page, PageParams, Window, WindowRead};
 use super::recent::{Change, Recent, WINDOW_BYTES, change, content_bytes};
-use crate::disk::Disk;
-use crate::store::base::{Base, BaseView};
-use crate::store::history::{Event, History, HistoryError, HistoryView, KeyRange};
-use crate::store::{
-    FlushMetadata, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, Value, flush_metadata_in,
+use crate::base::{Base, BaseView};
+use crate::history::{Event, History, HistoryError, HistoryView};
+use crate::{
+    Checkpoint, MemtableNumber, Slot, State, StoreError, Stored, TrimmedChanges, Value, checkpoint_in,
     lazy_record_in, loaded_before,
 };
 
@@ -64,7 +64,7 @@ pub struct Reader<D: Disk, B: Base> {
 /// previous image of every record that it has overwritten.
 struct Views<D: Disk, B: Base> {
     base: B::View,
-    flush_metadata: Option<FlushMetadata>,
+    checkpoint: Option<Checkpoint>,
     history: HistoryView<D::File>,
 }
 
@@ -163,7 +163,7 @@ impl<D: Disk, B: Base> Reader<D, B> {
 
     fn read_history(&self, window: Window) -> Result<WindowRead, StoreError> {
         let view = self.history.view();
-        let events = match view.events(window.from, window.to, KeyRange::all()) {
+        let events = match view.events(window.from, window.to, KeySpan::all()) {
             Ok(events) => events,
             Err(HistoryError::Compacted { oldest_kept }) => return Ok(WindowRead::Compacted { oldest_kept }),
             Err(HistoryError::Future { .. }) => unreachable!("reads of events have no future revision"),
@@ -201,7 +201,7 @@ impl<V: BaseView> State<V> {
     ///
     /// # Errors
     /// When reading the LSM store fails.
-    pub fn watch_page(&self, wanted: &PageWanted) -> Result<Page, StoreError> {
+    pub fn watch_page(&self, wanted: &PageParams) -> Result<Page, StoreError> {
         let from = wanted
             .after
             .as_deref()
@@ -228,15 +228,15 @@ impl<V: BaseView> State<V> {
 impl<D: Disk, B: Base> Views<D, B> {
     fn of(reader: &Reader<D, B>) -> Result<Views<D, B>, StoreError> {
         let base = reader.base.view()?;
-        let flush_metadata = flush_metadata_in(&base)?;
+        let checkpoint = checkpoint_in(&base)?;
         let views = Views {
             base,
-            flush_metadata,
+            checkpoint,
             history: reader.history.view(),
         };
         // Two flushes and a trim can come between the two views.
         if views.history.has_gap_after(views.flushed())
-            && flush_metadata_in(&reader.base.view()?)? != views.flush_metadata
+            && checkpoint_in(&reader.base.view()?)? != views.checkpoint
         {
             return Views::of(reader);
         }
@@ -255,17 +255,15 @@ impl<D: Disk, B: Base> Views<D, B> {
     }
 
     fn flushed(&self) -> Option<MemtableNumber> {
-        self.flush_metadata
-            .as_ref()
-            .map(|flush_metadata| flush_metadata.memtable)
+        self.checkpoint.as_ref().map(|checkpoint| checkpoint.memtable)
     }
 
     /// State of the key at revision `at`; the lineage of a blind put may still be unresolved.
     fn state_at(&self, key: &[u8], at: Revision) -> Result<Option<Slot<Value>>, StoreError> {
         let flushed = self
-            .flush_metadata
+            .checkpoint
             .as_ref()
-            .map_or(Revision(1), |flush_metadata| flush_metadata.revision);
+            .map_or(Revision(1), |checkpoint| checkpoint.revision);
         // The LSM store contains everything up to some revision. After it, only events of memtables that are
         // not flushed yet count.
         if flushed <= at {
@@ -333,7 +331,7 @@ impl<D: Disk, B: Base> Now<'_, D, B> {
         views.check(revision)?;
         // A before-image of a later flush can refer to a value that this view of the LSM store lacks.
         let is_flushed = views
-            .flush_metadata
+            .checkpoint
             .as_ref()
             .is_some_and(|flushed| revision <= flushed.revision);
         let before = is_flushed.then(|| views.history.before_event(key, revision));
@@ -403,10 +401,10 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::disk::SimulatedDisk;
-    use crate::store::base::TwinBase;
-    use crate::store::history::EventBuffer;
-    use crate::store::{Lineage, StoreNumber};
+    use crate::base::TwinBase;
+    use crate::history::EventBuffer;
+    use crate::{Lineage, StoreNumber};
+    use raftkv_log::disk::SimulatedDisk;
 
     #[test]
     fn the_previous_record_is_found_while_a_flush_drops_its_before_images() {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use raftkv_protocol::{Record, Revision};
 
 use super::catching_up::{Window, WindowRead};
-use crate::store::history::{Event, MAX_REPLACED_BYTES, Replaced};
-use crate::store::{Lineage, Stored};
+use crate::history::{Event, MAX_REPLACED_BYTES, Replaced};
+use crate::{Lineage, Stored};
 
 /// Size at which a window ends, in bytes of keys and values. It always contains at least one whole revision.
 pub(super) const WINDOW_BYTES: usize = 1 << 20;

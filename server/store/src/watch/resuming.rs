@@ -1,5 +1,6 @@
 //! Watches that begin before the retained history. They resume if their keys have not changed in between.
 
+use raftkv_log::disk::Disk;
 use raftkv_protocol::Revision;
 use raftkv_raft::Time;
 use raftkv_raft::simulation::mark;
@@ -8,13 +9,12 @@ use super::WatchId;
 use super::catching_up::compacted;
 use super::hub::{Begin, Hub, Output, Start};
 use super::reader::Reader;
-use crate::disk::Disk;
-use crate::store::StoreError;
-use crate::store::base::Base;
+use crate::StoreError;
+use crate::base::Base;
 
 impl Hub {
     /// Like [`Hub::begin`], but a watch from a trimmed revision skips ahead. If it may have missed a change, it ends
-    /// without a first part. `trimmed_before` is [`Store::trimmed_before`](crate::store::Store::trimmed_before).
+    /// without a first part. `trimmed_before` is [`Store::trimmed_before`](crate::Store::trimmed_before).
     ///
     /// # Errors
     /// When reading from disk fails.

@@ -5,18 +5,16 @@ use std::time::Duration;
 use raftkv_protocol::archive::{
     ArchiveRequest, ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Present, Source,
 };
-use raftkv_protocol::internal::{ArchivedLease, OwnedPage};
 use raftkv_protocol::{
-    Answer, AuthCommand, BackupRequest, CheckedCommand, ClusterId, Command, ErrorCode, LeaseId, Lifetime, Op,
-    Previous, Request, Revision, Txn,
+    Answer, ArchivedLease, AuthCommand, BackupRequest, CheckedCommand, ClusterId, Command, ErrorCode,
+    LeaseId, Lifetime, Op, OwnedPage, Previous, Request, Revision, Txn,
 };
+use raftkv_replica::{Input, ReplicaSettings, WarningKind};
 
 use super::steps::{
     Cluster, NEW_YEAR_US, code, delete, enable_users, put, timed, tiny, usual, warning_after, write_many,
     write_request,
 };
-use raftkv_core::internal::Input;
-use raftkv_core::replica::{ReplicaSettings, WarningKind};
 
 /// A cluster whose leader has recorded the time of day.
 fn ready(configs: Vec<ReplicaSettings>) -> Cluster {

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, Op, PeerMessage, Previous, Request, Test, Txn,
+    BACKLOG, Command, Compare, Consistency, ErrorCode, Keys, NodeMessage, Op, PeerMessage, Previous, Request,
+    Test, Txn,
 };
 
 use super::steps::{Cluster, Moves, code, from, get, put, transfer, two_sites, write_request};

@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftkv_log::disk::SimulatedDisk;
 use raftkv_protocol::{Answer, BackupPiece, BackupRequest, ErrorCode, Request, Response};
+use raftkv_replica::{Input, LogEvent, Output};
+use raftkv_store::StoreNumber;
+use raftkv_store::base::{Base, BaseView, TwinBase};
+use raftkv_store::snapshot::{BackupFile, Receiver};
 
 use super::steps::{Cluster, Moves, code, filled, installs, put, tiny, write_many};
-use raftkv_core::disk::SimulatedDisk;
-use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::LogEvent;
-use raftkv_core::store::StoreNumber;
-use raftkv_core::store::base::{Base, BaseView, TwinBase};
-use raftkv_core::store::snapshot::{BackupFile, Receiver};
 
 fn piece(response: Response) -> BackupPiece {
     match response.outcome {

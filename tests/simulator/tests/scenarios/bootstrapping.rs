@@ -2,16 +2,15 @@
 
 use std::time::Duration;
 
+use raftkv_log::membership::Membership;
 use raftkv_protocol::{
-    Bootstrap, ClusterId, Consistency, ErrorCode, FormedIn, Introduction, Member, PeerMessage, Request,
+    Bootstrap, ClusterId, Consistency, ErrorCode, Introduction, KnownCluster, Member, PeerMessage, Request,
 };
+use raftkv_replica::{Input, LogEvent};
 
 use super::steps::{Cluster, Moves, add, address, code, config, get, name, put, why_not_ready};
-use raftkv_core::internal::Input;
-use raftkv_core::membership::Membership;
-use raftkv_core::replica::LogEvent;
 
-fn three_unformed(seed: u64) -> Cluster {
+fn three_uninitialized(seed: u64) -> Cluster {
     Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), seed)
 }
 
@@ -21,7 +20,7 @@ fn three_nodes_form_one_cluster_in_any_order_of_starts() {
         .into_iter()
         .enumerate()
     {
-        let mut cluster = three_unformed(seed as u64);
+        let mut cluster = three_uninitialized(seed as u64);
         for machine in order {
             cluster.start(machine);
             cluster.run_for(Duration::from_millis(700));
@@ -36,7 +35,7 @@ fn three_nodes_form_one_cluster_in_any_order_of_starts() {
 #[test]
 fn a_new_cluster_waits_for_no_election_timeout() {
     for seed in 0..20 {
-        let mut cluster = three_unformed(seed);
+        let mut cluster = three_uninitialized(seed);
         (0..3).for_each(|machine| cluster.start(machine));
         let started = cluster.now;
         cluster.run_until("all are ready", Cluster::all_ready);
@@ -49,11 +48,11 @@ fn a_new_cluster_waits_for_no_election_timeout() {
 #[test]
 fn bootstrapping_survives_a_lossy_network() {
     for seed in 0..10 {
-        let mut cluster = three_unformed(100 + seed);
+        let mut cluster = three_uninitialized(100 + seed);
         cluster.set_loss(0.4);
         (0..3).for_each(|machine| cluster.start(machine));
         cluster.run_until("all are formed", |cluster| {
-            (0..3).all(|machine| cluster.is_formed(machine))
+            (0..3).all(|machine| cluster.is_initialized(machine))
         });
         let first = cluster.membership(0);
         assert!((1..3).all(|machine| cluster.membership(machine) == first));
@@ -71,11 +70,11 @@ fn node_without_peers_forms_alone_at_once() {
 
 #[test]
 fn two_of_three_do_not_form_and_say_who_is_missing() {
-    let mut cluster = three_unformed(2);
+    let mut cluster = three_uninitialized(2);
     cluster.start(0);
     cluster.start(1);
     cluster.run_for(Duration::from_secs(20));
-    assert!(!cluster.is_formed(0) && !cluster.is_formed(1));
+    assert!(!cluster.is_initialized(0) && !cluster.is_initialized(1));
     let missing = vec![(name(3), address(3))];
     let said = cluster.log_events.iter().filter(|log_event| {
         **log_event
@@ -113,7 +112,7 @@ fn different_peer_lists_form_nothing_and_each_log_says_which() {
     );
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(Duration::from_secs(15));
-    assert!((0..3).all(|machine| !cluster.is_formed(machine)));
+    assert!((0..3).all(|machine| !cluster.is_initialized(machine)));
     let differs = |machine: usize| {
         let is_said = |log_event: &&(usize, LogEvent)| {
             log_event.0 == machine
@@ -147,7 +146,7 @@ fn name_that_does_not_match_its_address_forms_nothing() {
         cluster.inject(0, PeerMessage::Introduce(wrong.clone()));
         cluster.run_for(Duration::from_millis(100));
     }
-    assert!(!cluster.is_formed(0));
+    assert!(!cluster.is_initialized(0));
     assert!(
         cluster
             .log_events
@@ -162,7 +161,7 @@ fn wiped_node_that_meets_its_formed_cluster_names_the_command_that_mends_it() {
     cluster.wipe(2);
     cluster.start_with(2, |start| start.settings.may_repair = false);
     cluster.run_for(Duration::from_secs(3));
-    assert!(!cluster.is_formed(2));
+    assert!(!cluster.is_initialized(2));
     let id = cluster.membership(0).unwrap().cluster;
     let command = "kvctl member replace node3".to_owned();
     let reported = (
@@ -208,7 +207,7 @@ fn introductions_under_way_since_before_a_disk_was_lost_found_no_second_cluster(
         old.iter()
             .for_each(|late| cluster.inject(0, PeerMessage::Introduce(late.clone())));
         cluster.run_for(Duration::from_millis(100));
-        assert!(!cluster.is_formed(0), "its peers are in a cluster");
+        assert!(!cluster.is_initialized(0), "its peers are in a cluster");
     }
 }
 
@@ -226,15 +225,15 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
             http: None,
             voter: true,
         };
-        let formed = Introduction {
-            formed: Some(FormedIn {
+        let initialized = Introduction {
+            initialized: Some(KnownCluster {
                 cluster: ClusterId(77),
                 members: members.iter().map(member).collect(),
             }),
             identity: raftkv_protocol::NodeId(1002),
             ..config(2, &[1, 2]).introduction
         };
-        cluster.inject(0, PeerMessage::Introduce(formed));
+        cluster.inject(0, PeerMessage::Introduce(initialized));
         cluster.run_for(Duration::from_secs(1));
         // The node has a new disk, and sends the same messages as at the very beginning.
         cluster.start(1);
@@ -242,7 +241,7 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
         cluster
     };
     let cluster = met(&[1, 2, 3]);
-    assert!(!cluster.is_formed(0) && !cluster.is_formed(1));
+    assert!(!cluster.is_initialized(0) && !cluster.is_initialized(1));
     let status = cluster.node(0).status(cluster.now);
     let because = status.not_ready_because.unwrap();
     assert!(
@@ -267,24 +266,24 @@ fn bootstrapping_nodes_with_new_disks_found_no_second_cluster_beside_the_one_tha
 fn who_founds_no_second_cluster_is_let_into_the_first() {
     let mut cluster = Cluster::new(vec![config(1, &[1, 2]), config(2, &[1, 2]), config(3, &[])], 20);
     cluster.start(2);
-    cluster.run_until("the third is formed", |cluster| cluster.is_formed(2));
+    cluster.run_until("the third is formed", |cluster| cluster.is_initialized(2));
     let membership = cluster.membership(2).unwrap();
     cluster.start(0);
     // The same for a first member that belongs to its cluster, and is then gone too.
-    let formed = Introduction {
-        formed: Some(FormedIn {
+    let initialized = Introduction {
+        initialized: Some(KnownCluster {
             cluster: membership.cluster,
             members: membership.members,
         }),
         identity: raftkv_protocol::NodeId(1002),
         ..config(2, &[1, 2]).introduction
     };
-    cluster.inject(0, PeerMessage::Introduce(formed));
+    cluster.inject(0, PeerMessage::Introduce(initialized));
     cluster.start(1);
     cluster.run_for(Duration::from_secs(2));
     let added = cluster.call(2, add(name(1)));
     assert!(added.outcome.is_ok(), "it has asked to join: {added:?}");
-    cluster.run_until("it is let in", |cluster| cluster.is_formed(0));
+    cluster.run_until("it is let in", |cluster| cluster.is_initialized(0));
     let cluster_of = |machine| cluster.membership(machine).unwrap().cluster;
     assert_eq!(cluster_of(0), cluster_of(2));
 }
@@ -297,7 +296,7 @@ fn peer_that_does_not_hear_us_is_waited_for() {
         cluster.inject(0, PeerMessage::Introduce(config(2, &[1, 2]).introduction));
         cluster.run_for(Duration::from_millis(100));
     }
-    assert!(!cluster.is_formed(0));
+    assert!(!cluster.is_initialized(0));
     let peers = vec![(name(2), address(2))];
     assert!(cluster.log_events.contains(&(0, LogEvent::WaitingFor { peers })));
 }
@@ -309,7 +308,7 @@ fn node_whose_name_is_unknown_to_the_cluster_is_asked_to_join() {
     let mut cluster = Cluster::new(configs, 7);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("three are formed", |cluster| {
-        (0..3).all(|machine| cluster.is_formed(machine))
+        (0..3).all(|machine| cluster.is_initialized(machine))
     });
     cluster.start(3);
     cluster.run_for(Duration::from_secs(3));
@@ -317,7 +316,7 @@ fn node_whose_name_is_unknown_to_the_cluster_is_asked_to_join() {
     assert!(cluster.log_events.iter().any(is_reported));
     let added = cluster.call(0, add(name(4)));
     assert!(added.outcome.is_ok(), "{added:?}");
-    cluster.run_until("it is let in", |cluster| cluster.is_formed(3));
+    cluster.run_until("it is let in", |cluster| cluster.is_initialized(3));
 }
 
 #[test]
@@ -328,7 +327,7 @@ fn log_lost_under_the_same_identity_does_not_come_back() {
         cluster.start(2);
         cluster.run_for(Duration::from_secs(5));
         assert!(
-            !cluster.is_formed(2),
+            !cluster.is_initialized(2),
             "its votes and acknowledgements are lost: a new identity is needed (seed {seed})"
         );
     }
@@ -336,12 +335,12 @@ fn log_lost_under_the_same_identity_does_not_come_back() {
 
 #[test]
 fn bootstrapping_node_that_dies_before_its_log_is_durable_founds_anew() {
-    let mut cluster = three_unformed(9);
+    let mut cluster = three_uninitialized(9);
     cluster.hold_creation(0, true);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(Duration::from_secs(2));
     assert!(
-        (0..3).all(|machine| !cluster.is_formed(machine)),
+        (0..3).all(|machine| !cluster.is_initialized(machine)),
         "nothing is said before the log is durable"
     );
     cluster.kill(0);
@@ -352,7 +351,7 @@ fn bootstrapping_node_that_dies_before_its_log_is_durable_founds_anew() {
 
 #[test]
 fn bootstrapping_node_that_dies_between_its_log_and_found_still_founds() {
-    let mut cluster = three_unformed(10);
+    let mut cluster = three_uninitialized(10);
     cluster.slow_down(
         0,
         |input| matches!(input, Input::LogCreated),
@@ -366,7 +365,7 @@ fn bootstrapping_node_that_dies_between_its_log_and_found_still_founds() {
     cluster.kill(0);
     cluster.run_for(Duration::from_secs(5));
     assert!(
-        !cluster.is_formed(1) && !cluster.is_formed(2),
+        !cluster.is_initialized(1) && !cluster.is_initialized(2),
         "the others wait for it"
     );
     cluster.rejoin(0);
@@ -376,11 +375,11 @@ fn bootstrapping_node_that_dies_between_its_log_and_found_still_founds() {
 
 #[test]
 fn node_that_dies_while_its_log_is_made_is_found_again() {
-    let mut cluster = three_unformed(11);
+    let mut cluster = three_uninitialized(11);
     cluster.hold_creation(2, true);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("two are formed", |cluster| {
-        cluster.is_formed(0) && cluster.is_formed(1)
+        cluster.is_initialized(0) && cluster.is_initialized(1)
     });
     cluster.run_for(Duration::from_secs(1));
     cluster.kill(2);
@@ -392,7 +391,7 @@ fn node_that_dies_while_its_log_is_made_is_found_again() {
 
 #[test]
 fn founder_without_a_log_is_let_in_with_the_peers_of_a_changed_cluster() {
-    let mut cluster = three_unformed(11);
+    let mut cluster = three_uninitialized(11);
     cluster.hold_creation(2, true);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("two have a leader", |cluster| cluster.leader().is_some());
@@ -412,7 +411,7 @@ fn founder_without_a_log_is_let_in_with_the_peers_of_a_changed_cluster() {
 
 #[test]
 fn founder_with_other_peers_is_let_in_when_the_election_needs_it() {
-    let mut cluster = three_unformed(11);
+    let mut cluster = three_uninitialized(11);
     cluster.hold_creation(2, true);
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("two have a leader", |cluster| cluster.leader().is_some());
@@ -502,11 +501,11 @@ fn bootstrap_that_does_not_fit_is_refused() {
     for bootstrap in wrong {
         other.inject(2, PeerMessage::Bootstrap(bootstrap));
         other.run_for(Duration::from_millis(10));
-        assert!(!other.is_formed(2));
+        assert!(!other.is_initialized(2));
     }
     other.inject(2, PeerMessage::Bootstrap(to_accept));
     other.run_for(Duration::from_millis(10));
-    assert!(other.is_formed(2));
+    assert!(other.is_initialized(2));
 }
 
 #[test]
@@ -522,15 +521,15 @@ fn bootstrap_of_another_list_than_ours_is_refused() {
     other.start(2);
     other.inject(2, PeerMessage::Bootstrap(bootstrap));
     other.run_for(Duration::from_millis(10));
-    assert!(!other.is_formed(2));
+    assert!(!other.is_initialized(2));
 }
 
 #[test]
 fn founders_that_are_slow_to_create_their_logs_do_not_count_as_lost() {
-    let mut cluster = three_unformed(12);
+    let mut cluster = three_uninitialized(12);
     (1..3).for_each(|machine| cluster.hold_creation(machine, true));
     (0..3).for_each(|machine| cluster.start(machine));
-    cluster.run_until("the first is formed", |cluster| cluster.is_formed(0));
+    cluster.run_until("the first is formed", |cluster| cluster.is_initialized(0));
     for _ in 0..100 {
         cluster.run_for(Duration::from_millis(100));
         let why = why_not_ready(&cluster, 0);

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_replica::{LogEvent, WarningKind};
 
 use super::steps::{
     Cluster, add, address, code, config, found, get, is_ready, joiner, name, put, remove, replace, voters,
     why_not_ready, write,
 };
-use raftkv_core::replica::{LogEvent, WarningKind};
 
 /// A cluster that node1 bootstrapped alone and that has grown to three members. Then node1 loses its data
 /// directory.
@@ -36,7 +36,7 @@ fn bootstrapping_node_with_an_empty_directory_stops_serving_and_names_the_way_ba
         let mut cluster = grown_without_its_bootstrapping_node(300 + seed);
         cluster.run_for(Duration::from_secs(seed));
         cluster.start(0);
-        cluster.run_until("it is formed", |cluster| cluster.is_formed(0));
+        cluster.run_until("it is formed", |cluster| cluster.is_initialized(0));
         let id = cluster.membership(0).unwrap().cluster;
         assert!(cluster.log_events.contains(&(0, LogEvent::Bootstrapped(id))));
         let started = cluster.now;

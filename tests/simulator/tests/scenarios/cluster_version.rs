@@ -48,7 +48,7 @@ fn a_new_cluster_waits_for_the_report_of_each_founder() {
     cluster.loses = Some(|message| matches!(message, PeerMessage::Membership(MembershipMessage::Version(_))));
     (0..3).for_each(|machine| cluster.start(machine));
     cluster.run_for(Duration::from_secs(3));
-    assert!(!cluster.is_formed(0));
+    assert!(!cluster.is_initialized(0));
     cluster.loses = None;
     cluster.run_until("all are ready", Cluster::all_ready);
 }

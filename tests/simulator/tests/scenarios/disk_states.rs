@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Gate, Output};
 use raftkv_protocol::{Command, Consistency, ErrorCode, Force, MemberCommand, Request, Revision};
+use raftkv_replica::{Gate, Output};
 
 use super::steps::{
     Cluster, RESERVE, assert_refuses_at_once, code, delete, delete_together, ends_of_watches, filled, found,

@@ -1,14 +1,11 @@
 //! A replica whose state differs from the others is detected, stops serving, and reports since when.
 
-use raftkv_protocol::PeerMessage;
 use std::time::Duration;
 
-use raftkv_protocol::internal::{NodeMessage, Pieces, WantedRows};
-use raftkv_protocol::{Consistency, ErrorCode, Revision};
+use raftkv_protocol::{Consistency, ErrorCode, NodeMessage, PeerMessage, Pieces, Revision, WantedRows};
+use raftkv_replica::{Input, LogEvent, Output};
 
 use super::steps::{Cluster, Moves, code, config, found, get, put, quarantined, write_many};
-use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::LogEvent;
 
 fn check_the_odd_one(odd_is_leader: bool) {
     let mut cluster = Cluster::ready(3);
@@ -112,7 +109,7 @@ fn two_nodes_that_differ_say_so_and_go_on() {
     );
     for machine in 0..2 {
         let warnings = cluster.node(machine).warnings(cluster.now);
-        assert_eq!(warnings[0].kind, raftkv_core::replica::WarningKind::StatesDiffer);
+        assert_eq!(warnings[0].kind, raftkv_replica::WarningKind::StatesDiffer);
     }
 }
 
@@ -144,7 +141,9 @@ fn r123_a_node_in_quarantine_sends_no_pieces() {
             Input::Peer(PeerMessage::Node(NodeMessage::AskPieces(Box::new(request)))),
         );
         node.poll(now, &mut outputs);
-        outputs.iter().any(|output| matches!(output, Output::Mend(_)))
+        outputs
+            .iter()
+            .any(|output| matches!(output, Output::PartialRepair(_)))
     });
     assert_eq!(reads, [true, false]);
 }

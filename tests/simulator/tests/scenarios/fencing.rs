@@ -1,13 +1,10 @@
 //! A cluster that has a quorum keeps serving, beside other clusters and older copies. Only a recovery fences it.
 
-use raftkv_protocol::PeerMessage;
 use std::time::Duration;
 
-use raftkv_core::internal::Input;
-use raftkv_core::recovery::Succession;
-use raftkv_core::replica::WarningKind;
-use raftkv_protocol::internal::{NodeMessage, Placement};
-use raftkv_protocol::{ClusterId, Consistency, ErrorCode, RoleName};
+use raftkv_node::recovery::Succession;
+use raftkv_protocol::{ClusterId, Consistency, ErrorCode, NodeMessage, PeerMessage, Placement, RoleName};
+use raftkv_replica::{Input, WarningKind};
 
 use super::steps::{
     Cluster, Moves, WHILE, add, add_held, address, code, config, get, give_names, has, is_fenced,
@@ -235,7 +232,7 @@ fn r110_a_successor_without_a_leader_fences_nobody() {
 #[test]
 fn r110_only_the_answer_to_a_call_from_the_address_of_a_member_fences() {
     let mut cluster = site(3, 0, 8);
-    let incarnation = cluster.presence(0).incarnation;
+    let incarnation = cluster.announcement(0).incarnation;
     for (incarnation, number, fences) in [
         (incarnation ^ 1, 3, false),
         (incarnation, 9, false),

@@ -5,12 +5,12 @@ use std::time::Duration;
 use raftkv_protocol::{
     Answer, Command, Condition, Consistency, ErrorCode, Keys, Op, RepairStep, Revision, Shape, Txn,
 };
+use raftkv_replica::{ReplicaSettings, RetentionConfig};
 
 use super::steps::{
     Cluster, Moves, code, config, delete, found, get, hashes_agree, put, put_if, put_with_ttl, tiny,
     write_many, write_request,
 };
-use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
 
 fn ready() -> Cluster {
     let mut cluster = Cluster::new((1..=3).map(tiny).collect(), 7);

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_core::replica::{Finding, Hashes, Quarantine};
 use raftkv_protocol::{Consistency, ErrorCode, Force, MemberCommand, Request};
 use raftkv_raft::{Index, RoleName};
+use raftkv_replica::{Finding, Hashes, Quarantine};
 
 use super::steps::{
     Cluster, add_held, code, config, found, get, is_ready, joiner, name, ready, refusal, removed_by_force,
@@ -59,7 +59,7 @@ fn node_that_has_no_log_yet_does_not_vote_even_by_force() {
     let added = cluster.call(0, add_held(name(2)));
     assert_eq!(code(&added), None, "{:?}", added.outcome);
     let promoted = cluster.call(0, promoted_by_force(2));
-    assert!(!cluster.is_formed(1));
+    assert!(!cluster.is_initialized(1));
     cluster.kill(0);
     cluster.set_cuts(Vec::new());
     cluster.start(0);

@@ -37,7 +37,7 @@ fn r110_a_new_member_ignores_the_machine_of_a_removed_founder() {
         cluster.reconfigure(3, joiner(4, 1));
         cluster.start(3);
         cluster.ask(0, add(name(4)));
-        cluster.run_until("it has a log", |cluster| cluster.is_formed(3));
+        cluster.run_until("it has a log", |cluster| cluster.is_initialized(3));
         if restarts {
             // It forgets the members of its admission, and hears none for a while.
             cluster.set_apart(&[[3, 0], [3, 1]]);
@@ -60,7 +60,7 @@ fn r108_a_former_machine_that_has_received_no_entry_is_fenced() {
     cluster.reconfigure(3, joiner(4, 1));
     cluster.start(3);
     cluster.ask(0, add(name(4)));
-    cluster.run_until("it has a log", |cluster| cluster.is_formed(3));
+    cluster.run_until("it has a log", |cluster| cluster.is_initialized(3));
     cluster.kill(3);
     cluster.copy_directory(3, 4);
     list(&mut cluster, 4, &[]);

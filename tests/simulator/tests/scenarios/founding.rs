@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use raftkv_replica::{BOOTSTRAP_WAIT, LogEvent, ReplicaSettings, WarningKind};
+
 use super::steps::{
     Cluster, Moves, add, address, code, config, has, is_ready, joiner, name, remove, voters, why_not_ready,
     write,
 };
-use raftkv_core::internal::FOUNDING_WAIT;
-use raftkv_core::replica::{LogEvent, ReplicaSettings, WarningKind};
 
 const BACKUP: Option<u64> = Some(7);
 const A_WHILE: Duration = Duration::from_secs(10);
@@ -20,7 +20,7 @@ fn start(cluster: &mut Cluster, machine: usize, former: &[usize]) {
     );
     let settings = ReplicaSettings {
         contacts: contacts.collect(),
-        founding_wait: FOUNDING_WAIT,
+        bootstrap_wait: BOOTSTRAP_WAIT,
         ..config
     };
     cluster.start_with(machine, |start| start.settings = settings);
@@ -64,7 +64,7 @@ fn one_node_founds_a_cluster_within_a_second() {
     let mut cluster = Cluster::new(vec![config(1, &[])], 1);
     start(&mut cluster, 0, &[]);
     assert!(why_not_ready(&cluster, 0).contains("listens for a cluster"));
-    cluster.run_for(FOUNDING_WAIT + Duration::from_millis(50));
+    cluster.run_for(BOOTSTRAP_WAIT + Duration::from_millis(50));
     assert!(cluster.all_ready());
 }
 

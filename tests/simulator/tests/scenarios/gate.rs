@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Gate, Handshake, Input, Outage, Output};
 use raftkv_protocol::{Command, Consistency, ErrorCode, Hold, KeySpan, Replay, Request, WatchRequest};
+use raftkv_replica::{Gate, Handshake, Input, Outage, Output};
 
 use super::steps::{
     Cluster, Moves, add_held, assert_refuses_at_once, code, config, ends_of_watches, found, get, has, joiner,
@@ -337,7 +337,7 @@ fn r160_a_new_node_is_about_to_serve_only_for_a_moment_and_a_lost_one_not_at_all
     cluster.start(0);
     assert_eq!(gate(&cluster, 0), Gate::Opening);
     cluster.run_for(2 * SECOND);
-    assert_eq!(gate(&cluster, 0), Gate::Closed(Outage::Unformed));
+    assert_eq!(gate(&cluster, 0), Gate::Closed(Outage::Uninitialized));
     (1..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("all nodes are ready", Cluster::all_ready);
     assert_eq!([0, 1, 2].map(|machine| gate(&cluster, machine)), [Gate::Open; 3]);
@@ -348,20 +348,20 @@ fn r160_a_new_node_is_about_to_serve_only_for_a_moment_and_a_lost_one_not_at_all
     cluster.run_until("it knows its loss", |cluster| {
         !cluster.node(lost).repairs().is_empty()
     });
-    assert_eq!(gate(&cluster, lost), Gate::Closed(Outage::Unformed));
+    assert_eq!(gate(&cluster, lost), Gate::Closed(Outage::Uninitialized));
 }
 
 #[test]
 fn r160_a_new_member_refuses_calls_until_it_has_applied_its_admission() {
     for (uptime, expected) in [
         (Duration::ZERO, Gate::Opening),
-        (2 * SECOND, Gate::Closed(Outage::Unformed)),
+        (2 * SECOND, Gate::Closed(Outage::Uninitialized)),
     ] {
         let mut cluster = three_and(vec![joiner(4, 1)], 5);
         cluster.start(3);
         cluster.run_for(uptime + SECOND / 10);
         cluster.ask(0, add_held(name(4)));
-        cluster.run_until("it is admitted", |cluster| cluster.is_formed(3));
+        cluster.run_until("it is admitted", |cluster| cluster.is_initialized(3));
         cluster.isolate(3);
         assert_eq!(gate(&cluster, 3), expected);
         assert_refuses_at_once(&mut cluster, 3, ErrorCode::NoLeader);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::Input;
 use raftkv_protocol::ErrorCode;
+use raftkv_replica::Input;
 
 use super::steps::{Cluster, Moves, code, config, from, has, put, write};
 

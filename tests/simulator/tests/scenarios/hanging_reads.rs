@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Gate, Input};
 use raftkv_protocol::{Consistency, ErrorCode, KeySpan, RangeRequest, Request};
-use raftkv_simulator::simulation::Results;
+use raftkv_replica::{Gate, Input};
+use raftkv_simulator::Results;
 
 use super::steps::{
     Cluster, FOR_GOOD, assert_refuses_at_once, code, elections, ends_of_watches, get, ready, reports_ready,

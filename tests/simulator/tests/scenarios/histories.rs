@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use raftkv_log::membership::{FIRST_EPOCH, Membership};
 use raftkv_protocol::{
     Answer, ClusterId, Cursor, ErrorCode, HistoryEpoch, KeySpan, RangeRequest, Request, Revision,
     WatchRequest, WatchStart,
 };
 
 use super::steps::{Cluster, code, config, is_ready, write};
-use raftkv_core::membership::{FIRST_EPOCH, Membership};
 
 /// A cluster of one with three keys. With `bootstrapped`, its directory already holds this configuration.
 fn alone(seed: u64, bootstrapped: Option<HistoryEpoch>) -> Cluster {

@@ -1,12 +1,11 @@
 //! How far back the history reaches, and the warning that a limit has shortened it (R171).
 
-use raftkv_protocol::PeerMessage;
 use std::time::Duration;
 
-use raftkv_core::internal::{Input, Measurement};
-use raftkv_core::replica::ReplicaSettings;
-use raftkv_protocol::internal::{HistoryCut, HistoryLimit, NodeMessage};
-use raftkv_protocol::{Answer, Command, Request, Revision};
+use raftkv_protocol::{
+    Answer, Command, HistoryCut, HistoryLimit, NodeMessage, PeerMessage, Request, Revision,
+};
+use raftkv_replica::{Input, Measurement, ReplicaSettings};
 
 use super::steps::{
     Cluster, Moves, add, code, config, filled, joiner, kill_each, name, overwrite, roles, start_each,

@@ -117,7 +117,7 @@ fn an_empty_member_of_a_successor_learns_of_its_place_by_asking() {
     cluster.wipe(0);
     cluster.start(0);
     cluster.run_for(Duration::from_secs(1));
-    assert!(cluster.is_formed(0) || why_not_ready(&cluster, 0).contains("rejoins its cluster"));
+    assert!(cluster.is_initialized(0) || why_not_ready(&cluster, 0).contains("rejoins its cluster"));
 }
 
 #[test]

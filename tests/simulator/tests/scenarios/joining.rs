@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Address, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, PeerMessage};
+use raftkv_replica::LogEvent;
 
 use super::steps::{
     Cluster, Moves, add_held, address, code, config, is_ready, joiner, name, remove, replace, three_and,
     why_not_ready, write,
 };
-use raftkv_core::replica::LogEvent;
 
 fn count(cluster: &Cluster, machine: usize, wanted: &LogEvent) -> usize {
     let of_machine = |(at, log_event): &&(usize, LogEvent)| *at == machine && log_event == wanted;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::FOUNDING_WAIT;
 use raftkv_protocol::{NodeId, PeerMessage};
+use raftkv_replica::BOOTSTRAP_WAIT;
 
 use super::steps::{Cluster, Moves, WHILE, has, list, site, wait_for, write};
 
@@ -15,7 +15,7 @@ fn with_wiped_node() -> Cluster {
     cluster.set_cuts(vec![[0, 1], [0, 2], [2, 0]]);
     cluster.run_for(WHILE);
     list(&mut cluster, 0, &[]);
-    cluster.start_with(0, |start| start.settings.founding_wait = FOUNDING_WAIT);
+    cluster.start_with(0, |start| start.settings.bootstrap_wait = BOOTSTRAP_WAIT);
     cluster.run_for(Duration::from_millis(250));
     cluster
 }
@@ -34,7 +34,7 @@ fn r169_a_former_identity_does_not_hide_a_member_that_calls() {
     for _ in 0..3 {
         deliver_late_message(&mut cluster);
         cluster.run_for(Duration::from_secs(3));
-        assert!(!cluster.is_formed(0));
+        assert!(!cluster.is_initialized(0));
     }
     cluster.set_cuts(Vec::new());
     wait_for(&mut cluster, [0]);
@@ -47,7 +47,7 @@ fn r169_a_member_that_has_fallen_silent_holds_up_nobody() {
     cluster.isolate(0);
     deliver_late_message(&mut cluster);
     cluster.run_for(Duration::from_secs(4));
-    assert!(!cluster.is_formed(0));
+    assert!(!cluster.is_initialized(0));
     cluster.run_for(Duration::from_secs(2));
-    assert!(cluster.is_formed(0));
+    assert!(cluster.is_initialized(0));
 }

@@ -1,9 +1,9 @@
 //! The key of login tokens in backups, and its renewal.
 
 use raftkv_protocol::{Answer, AuthCommand, BackupRequest, Request, SigningKey};
+use raftkv_store::snapshot::Contents;
 
 use super::steps::{Cluster, KEY, Moves, change_auth, code, enable_users, put};
-use raftkv_core::store::snapshot::Contents;
 
 fn with_users(seed: u64) -> Cluster {
     let mut cluster = Cluster::ready(seed);

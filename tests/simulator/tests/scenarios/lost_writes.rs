@@ -1,6 +1,6 @@
 //! The members warn for as long as a node is fenced with writes that they lack.
 
-use raftkv_core::replica::WarningKind;
+use raftkv_replica::WarningKind;
 
 use super::steps::{
     Cluster, WHILE, add, config, is_fenced, joiner, name, start_each, voters, wait_for, write,

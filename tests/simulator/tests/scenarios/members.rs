@@ -8,12 +8,12 @@ use raftkv_protocol::{
     WatchRequest, WatchStart,
 };
 use raftkv_raft::Transition;
+use raftkv_replica::{LogEvent, ReplicaSettings};
 
 use super::steps::{
     Cluster, Moves, add, add_held, address, code, config, found, get, is_ready, joiner, name, promote, put,
     refusal, remove, replace, three_and, tiny, transfer, voters, why_not_ready, write, write_many,
 };
-use raftkv_core::replica::{LogEvent, ReplicaSettings};
 
 fn members(response: &Response) -> Vec<Member> {
     match &response.outcome {
@@ -30,7 +30,7 @@ fn node_that_joins_waits_until_it_is_added_and_becomes_a_voter_by_itself() {
         write(&mut cluster, 0, "before");
         cluster.start(3);
         cluster.run_for(Duration::from_secs(1));
-        assert!(!cluster.is_formed(3));
+        assert!(!cluster.is_initialized(3));
         let why = why_not_ready(&cluster, 3);
         assert!(why.contains("kvctl member add node4"), "{why}");
         let added = cluster.call(0, add(name(4)));
@@ -599,7 +599,7 @@ fn peer_that_does_not_name_a_grown_node_back_is_not_let_in() {
     cluster.reconfigure(0, config(1, &[1, 2]));
     (0..2).for_each(|machine| cluster.start(machine));
     cluster.run_for(Duration::from_secs(15));
-    assert!(!cluster.is_formed(1));
+    assert!(!cluster.is_initialized(1));
 }
 
 #[test]
@@ -647,14 +647,14 @@ fn copy_of_a_data_directory_is_refused_while_the_original_lives() {
 fn late_announcements_make_no_copy_of_a_moved_node() {
     let mut cluster = three_and(Vec::new(), 273);
     cluster.run_for(Duration::from_secs(3));
-    let former = cluster.presence(2).clone();
+    let former = cluster.announcement(2).clone();
     let mut settings = cluster.settings(2).clone();
     settings.introduction.address = address(9);
     cluster.kill(2);
     cluster.reconfigure(2, settings);
     cluster.start(2);
     for _ in 0..4 {
-        let late = PeerMessage::Membership(MembershipMessage::Present(former.clone()));
+        let late = PeerMessage::Membership(MembershipMessage::Announce(former.clone()));
         (0..3).for_each(|machine| cluster.inject(machine, late.clone()));
         cluster.run_for(Duration::from_secs(2));
     }
@@ -672,8 +672,8 @@ fn the_only_voter_goes_on_when_nobody_speaks_of_a_rival_any_more() {
     cluster.kill(1);
     let verdict = MembershipStatusReply {
         to: cluster.node(0).identity(),
-        incarnation: cluster.presence(0).incarnation,
-        cluster: cluster.presence(0).cluster,
+        incarnation: cluster.announcement(0).incarnation,
+        cluster: cluster.announcement(0).cluster,
         membership_status: MembershipStatus::Duplicate { address: address(9) },
     };
     let message = PeerMessage::Membership(MembershipMessage::MembershipStatus(verdict));
@@ -733,8 +733,8 @@ fn late_replies_do_not_undo_a_removal() {
     for membership_status in [duplicate, MembershipStatus::Welcome] {
         let reply = MembershipStatusReply {
             to: cluster.node(removed).identity(),
-            incarnation: cluster.presence(removed).incarnation,
-            cluster: cluster.presence(removed).cluster,
+            incarnation: cluster.announcement(removed).incarnation,
+            cluster: cluster.announcement(removed).cluster,
             membership_status,
         };
         let message = PeerMessage::Membership(MembershipMessage::MembershipStatus(reply));

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use raftkv_protocol::Consistency;
+use raftkv_replica::{MemoryDefaults, ReplicaSettings};
+use raftkv_store::StoreConfig;
 
 use super::steps::{Cluster, config, found, get, put};
-use raftkv_core::replica::{MemoryDefaults, ReplicaSettings};
-use raftkv_core::store::StoreConfig;
 
 const BUDGET_BYTES: u64 = 1 << 20;
 /// Two periods, after which a node knows that it is idle.
@@ -35,7 +35,7 @@ fn node(defaults: MemoryDefaults) -> Cluster {
 
 fn memtables_bytes(cluster: &Cluster) -> u64 {
     let statistics = cluster.node(0).statistics(cluster.now);
-    statistics.formed.unwrap().memtables.bytes
+    statistics.running.unwrap().memtables.bytes
 }
 
 fn flushes(cluster: &Cluster) -> usize {

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::ErrorCode;
-use raftkv_protocol::internal::Placement;
+use raftkv_protocol::{ErrorCode, Placement};
 
 use super::steps::{
     Cluster, Moves, add, address, code, joiner, name, place, refusal, replace, roles, three_and, voters,

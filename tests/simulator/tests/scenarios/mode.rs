@@ -1,9 +1,9 @@
 //! The mode of a node in each state, and its agreement with refusals and the status.
 
 use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_replica::{Mode, Outage};
 
 use super::steps::{Cluster, Moves, config, get, put, quarantined, write_many};
-use raftkv_core::internal::{Mode, Outage};
 
 fn mode(cluster: &Cluster, machine: usize) -> Mode {
     cluster.node(machine).mode()
@@ -41,7 +41,7 @@ fn a_node_without_a_log_does_nothing() {
     assert_outage(
         &mut cluster,
         0,
-        with(Outage::Unformed, false, false),
+        with(Outage::Uninitialized, false, false),
         ErrorCode::NoLeader,
     );
 }

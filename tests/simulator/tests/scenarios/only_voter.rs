@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::ReplicaSettings;
 use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_replica::ReplicaSettings;
 
 use super::steps::{
     Cluster, add, code, config, get, has, is_ready, joiner, kill_each, name, put, refusal, remove,
@@ -68,7 +68,7 @@ fn a_growing_node_serves_when_all_new_peers_have_answered() {
     start_each(&mut cluster, 0..2);
     cluster.run_for(A_WHILE);
     assert_waits_for(&mut cluster, "node3 (127.0.0.1:7003)");
-    assert!(!cluster.is_formed(1));
+    assert!(!cluster.is_initialized(1));
     cluster.start(2);
     cluster.run_until("three vote", |cluster| voters(cluster).len() == 3);
     assert!(has(&mut cluster, 2, "old"));

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::Restart;
-use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
-use raftkv_core::store::StoreConfig;
 use raftkv_protocol::Consistency;
+use raftkv_replica::{ReplicaSettings, Restart, RetentionConfig};
+use raftkv_store::StoreConfig;
 
 use super::steps::{
     Cluster, Moves, WHILE, found, get, name, put, tiny, transfer, wait_for, why_not_ready, write, write_many,
@@ -58,7 +57,7 @@ fn r170_a_lagging_member_supplies_a_value_that_it_has_not_flushed() {
     cluster.kill(LAGGING);
     lose_the_large_value(&mut cluster);
     cluster.run_until("the leader is mended", |cluster| {
-        cluster.restart_wanted(LEADER) == Some(Restart::Mended)
+        cluster.restart_wanted(LEADER) == Some(Restart::PartialRepairResult)
     });
     // The server completes the pending writes before it starts again.
     cluster.run_for(Duration::from_millis(100));

@@ -7,14 +7,13 @@ use raftkv_protocol::{
     Answer, At, CheckedCommand, Command, ErrorCode, KeySpan, RangePage, RangeRequest, Request, Response,
     Revision,
 };
+use raftkv_replica::{Input, ReplicaSettings, RetentionConfig};
+use raftkv_store::history::HistoryLimits;
 
 use super::steps::{
     Cluster, Moves, NEW_YEAR_US, code, delete, put, start_with_wall_clock, timed, tiny, usual, warning_after,
     write_many,
 };
-use raftkv_core::internal::Input;
-use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
-use raftkv_core::store::history::HistoryLimits;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -190,7 +189,7 @@ fn every_five_minutes_history_is_trimmed_to_a_number_of_revisions() {
 
 #[test]
 fn a_node_warns_while_its_clock_differs_much_from_that_of_the_leader() {
-    let warning = |cluster: &mut Cluster| warning_after(cluster, 6, raftkv_core::replica::WarningKind::Clock);
+    let warning = |cluster: &mut Cluster| warning_after(cluster, 6, raftkv_replica::WarningKind::Clock);
     let mut cluster = timed(usual());
     let (leader, follower) = (cluster.leader().unwrap(), cluster.follower());
     let followers: Vec<usize> = (0..3).filter(|machine| *machine != leader).collect();

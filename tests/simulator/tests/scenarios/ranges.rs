@@ -8,10 +8,10 @@ use raftkv_protocol::{
     Answer, At, Consistency, Cursor, ErrorCode, HistoryEpoch, KeySpan, Order, RangePage, RangeRequest,
     ReadBasis, Request, Response, Revision, Shape,
 };
+use raftkv_replica::MAX_RANGE_READS;
+use raftkv_store::client::ClientKey;
 
 use super::steps::{Cluster, Moves, code, delete, put, tiny, write_many};
-use raftkv_core::client::ClientKey;
-use raftkv_core::internal::MAX_RANGE_READS;
 
 type Listed = BTreeMap<Bytes, Bytes>;
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use raftkv_replica::{Input, Output};
+
 use super::steps::{Cluster, Moves, why_not_ready};
-use raftkv_core::internal::{Input, Output};
 
 /// Runs for this number of seconds, in which the probes of `machine` are answered or not. Returns the number of its
 /// probes, and its lines for the log.

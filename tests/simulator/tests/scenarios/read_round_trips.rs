@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use raftkv_protocol::Consistency;
 use raftkv_raft::Time;
+use raftkv_replica::{ReplicaSettings, Token};
 
 use super::steps::{Cluster, add_held, config, found, get, is_ready, joiner, name, put};
-use raftkv_core::replica::{ReplicaSettings, Token};
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
 
@@ -78,11 +78,11 @@ fn assert_one_round_trip(cluster: &mut Cluster, machines: &[usize], what: &str) 
     let latencies = load(cluster, machines, 64, ROUND_TRIP * 8);
     let trips = |latency: &Duration| latency.div_duration_f64(ROUND_TRIP);
     let mean = latencies.iter().map(trips).sum::<f64>() / latencies.len() as f64;
-    let most = trips(latencies.iter().max().unwrap());
-    println!("{what}: {mean:.2} round trips on average, at most {most:.2}");
+    let max = trips(latencies.iter().max().unwrap());
+    println!("{what}: {mean:.2} round trips on average, at most {max:.2}");
     assert!(
-        latencies.len() >= 64 && mean < 1.15 && most < 1.3,
-        "{what}: {mean:.2}, at most {most:.2}"
+        latencies.len() >= 64 && mean < 1.15 && max < 1.3,
+        "{what}: {mean:.2}, at most {max:.2}"
     );
     cluster.run_for(ROUND_TRIP * 4);
 }

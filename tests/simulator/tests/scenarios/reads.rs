@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Answer, Consistency, ErrorCode, ReadBasis};
+use raftkv_replica::{ReplicaSettings, RetentionConfig};
 
 use super::steps::{Cluster, Moves, code, config, delete, found, get, put};
-use raftkv_core::replica::{ReplicaSettings, RetentionConfig};
 
 #[test]
 fn stale_read_is_answered_at_once_from_the_local_store() {

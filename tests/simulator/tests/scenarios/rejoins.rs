@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    ClusterVersion, Consistency, MemberId, MembershipMessage, NodeId, PeerMessage, RejoinMessage, Repair,
-    RepairStep, Request, RosterChange, RosterRequest, VersionMessage,
+    ClusterVersion, Consistency, MemberId, MemberTableChange, MemberTableRequest, MembershipMessage, NodeId,
+    PeerMessage, RejoinMessage, Repair, RepairStep, Request, VersionMessage,
 };
+use raftkv_replica::{DamagedFiles, DataLoss, LogEvent, WarningKind};
 
 use super::steps::{
     Cluster, Moves, add, add_held, code, config, found, get, is_ready, joiner, name, refusal, remove,
     replace, three_and, transfer, voters, why_not_ready, write,
 };
-use raftkv_core::replica::{DamagedFiles, DataLoss, LogEvent, WarningKind};
 
 const LONG: Duration = Duration::from_secs(8);
 
@@ -56,7 +56,7 @@ fn wait_until_done(cluster: &mut Cluster, machine: usize) {
 fn begin_rejoin(cluster: &mut Cluster, machine: usize) {
     lose_disk(cluster, machine);
     cluster.stall_disk(machine);
-    cluster.run_until("it is admitted", |cluster| cluster.is_formed(machine));
+    cluster.run_until("it is admitted", |cluster| cluster.is_initialized(machine));
 }
 
 fn damage(cluster: &mut Cluster, machine: usize, files: DamagedFiles) {
@@ -160,7 +160,7 @@ fn an_identity_without_its_log_is_given_up() {
     cluster.lose_log(lost);
     cluster.start(lost);
     cluster.run_until("it is told so", |cluster| cluster.is_superseded(lost));
-    assert!(!cluster.is_formed(lost));
+    assert!(!cluster.is_initialized(lost));
 }
 
 /// Sends the requests of a process with the name and the address of this machine, for some seconds.
@@ -169,7 +169,7 @@ fn pose_as(cluster: &mut Cluster, machine: usize, answered: Option<u64>) {
     introduction.identity = NodeId(7);
     let (identity, highest) = (introduction.identity, ClusterVersion::HIGHEST);
     let report = MembershipMessage::Version(VersionMessage::NewNode { identity, highest });
-    let request = raftkv_protocol::internal::NodeMessage::Rejoin(RejoinMessage::Request {
+    let request = raftkv_protocol::NodeMessage::Rejoin(RejoinMessage::Request {
         introduction,
         answered,
     });
@@ -220,7 +220,7 @@ fn a_removed_member_stays_removed() {
         let id = cluster.node(lost).member_id();
         begin_rejoin(&mut cluster, lost);
         let request = match by_id {
-            true => Request::Roster(RosterRequest::Change(RosterChange::Remove(id)).into()),
+            true => Request::MemberTable(MemberTableRequest::Change(MemberTableChange::Remove(id)).into()),
             false => remove(name(lost + 1)),
         };
         assert_eq!(code(&cluster.call(leader, request)), None);
@@ -413,7 +413,7 @@ fn damaged_files_are_given_up_only_after_a_majority_has_agreed() {
 
     cluster.resume_disk(other);
     cluster.run_until("it is admitted", |cluster| cluster.is_superseded(lost));
-    assert!(!cluster.is_formed(lost));
+    assert!(!cluster.is_initialized(lost));
     cluster.kill(lost);
     damage(&mut cluster, lost, DamagedFiles::Aside);
     wait_until_done(&mut cluster, lost);
@@ -425,13 +425,13 @@ fn two_empty_nodes_form_no_cluster_beside_an_intact_or_a_damaged_one() {
     let mut cluster = Cluster::ready(1210);
     (0..2).for_each(|machine| lose_disk(&mut cluster, machine));
     cluster.run_for(LONG);
-    assert!(!cluster.is_formed(0) && !cluster.is_formed(1));
+    assert!(!cluster.is_initialized(0) && !cluster.is_initialized(1));
     assert_eq!(step(&cluster, 0), Some(RepairStep::Waiting));
 
     cluster.wipe(2);
     damage(&mut cluster, 2, DamagedFiles::InPlace);
     cluster.run_for(LONG);
-    assert!((0..3).all(|machine| !cluster.is_formed(machine) && !cluster.is_superseded(machine)));
+    assert!((0..3).all(|machine| !cluster.is_initialized(machine) && !cluster.is_superseded(machine)));
 }
 
 #[test]

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use raftkv_protocol::{Condition, ErrorCode, KeySpan, MemberCommand, RangeRequest, Request};
 use raftkv_raft::Transition;
+use raftkv_replica::{Input, LogEvent, ReplicaSettings};
 
 use super::steps::{
     Cluster, FOR_GOOD, Moves, code, config, elections, hashes_agree, installs, is_flush, load, name, put,
     put_if, removed_by_force, tiny, write_many,
 };
-use raftkv_core::internal::Input;
-use raftkv_core::replica::{LogEvent, ReplicaSettings};
 
 const HARDLY_ANY: u64 = 1 << 20;
 const PLENTY: u64 = 1 << 40;

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, Force, LeaseId, MemberCommand, Request};
+use raftkv_replica::{Input, Token};
 
 use super::steps::{Cluster, Moves, config, granted, lease, name, put, with_lease, write_request};
-use raftkv_core::internal::Input;
-use raftkv_core::replica::Token;
 
 /// Longer than a round trip, and shorter than the time for which promises gather.
 const AT_ONCE: Duration = Duration::from_millis(2);
@@ -65,8 +64,8 @@ fn two_thousand_renewals_a_second_wait_for_no_sync_and_cause_few() {
         cluster.run_for(Duration::from_micros(500));
     }
     assert_eq!(cluster.syncs.len(), 3);
-    let most = cluster.syncs.values().max().unwrap();
-    assert!(*most <= 60, "{:?}", cluster.syncs);
+    let max = cluster.syncs.values().max().unwrap();
+    assert!(*max <= 60, "{:?}", cluster.syncs);
 }
 
 #[test]

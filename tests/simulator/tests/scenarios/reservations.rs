@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    Address, Answer, ListedMember, MAX_RESERVATIONS, MemberId, MemberList, Promotion, Reservation,
-    RosterChange, RosterError, Urls,
+    Address, Answer, ListedMember, MAX_RESERVATIONS, MemberId, MemberList, MemberTableChange,
+    MemberTableError, Promotion, Reservation, Urls,
 };
+use raftkv_replica::ReplicaSettings;
 
 use super::steps::{
     Cluster, Moves, add_held, address, change, code, config, is_ready, joiner, name, request, three_and,
     tiny, transfer, voters, why_not_ready, write, write_many,
 };
-use raftkv_core::replica::ReplicaSettings;
 
 const ID: MemberId = MemberId(0xfeed_0000_0000_0004);
 
@@ -19,12 +19,12 @@ fn urls(number: usize) -> Vec<String> {
     vec![format!("https://{}", address(number))]
 }
 
-fn reserve(id: MemberId, number: usize, promotion: Promotion) -> RosterChange {
-    RosterChange::Reserve(Reservation::new(id, urls(number), promotion))
+fn reserve(id: MemberId, number: usize, promotion: Promotion) -> MemberTableChange {
+    MemberTableChange::Reserve(Reservation::new(id, urls(number), promotion))
 }
 
-fn update(id: MemberId, peer_urls: Vec<String>) -> RosterChange {
-    RosterChange::Update { id, peer_urls }
+fn update(id: MemberId, peer_urls: Vec<String>) -> MemberTableChange {
+    MemberTableChange::Update { id, peer_urls }
 }
 
 fn list(cluster: &Cluster, machine: usize) -> MemberList {
@@ -46,12 +46,12 @@ fn a_reserved_learner_keeps_its_id_and_url_until_its_removal() {
     assert_eq!((added.members.len(), added.reservations.len()), (3, 1));
     assert!(added.is_growing());
     assert_eq!(
-        change(&mut cluster, via, RosterChange::Promote(ID)),
-        Err(RosterError::NotCaughtUp)
+        change(&mut cluster, via, MemberTableChange::Promote(ID)),
+        Err(MemberTableError::NotCaughtUp)
     );
 
     cluster.start(3);
-    cluster.run_until("it is admitted", |cluster| cluster.is_formed(3));
+    cluster.run_until("it is admitted", |cluster| cluster.is_initialized(3));
     assert_eq!(cluster.node(3).member_id(), ID, "before its log shows the id");
     cluster.run_until("it is ready", Cluster::all_ready);
     cluster.run_for(Duration::from_secs(3));
@@ -60,23 +60,23 @@ fn a_reserved_learner_keeps_its_id_and_url_until_its_removal() {
     assert_eq!(learner.urls.peer, urls(4));
     assert!(!list(&cluster, 0).is_growing());
 
-    change(&mut cluster, via, RosterChange::Promote(ID)).unwrap();
+    change(&mut cluster, via, MemberTableChange::Promote(ID)).unwrap();
     assert_eq!(voters(&cluster).len(), 4);
     assert_eq!(
-        change(&mut cluster, via, RosterChange::Promote(ID)),
-        Err(RosterError::NotLearner)
+        change(&mut cluster, via, MemberTableChange::Promote(ID)),
+        Err(MemberTableError::NotLearner)
     );
     assert_eq!(code(&cluster.call(via, transfer(Some(name(4))))), None);
     cluster.run_until("all know it", |cluster| {
         (0..4).all(|at| list(cluster, at).leader == Some(ID))
     });
 
-    let left = change(&mut cluster, 3, RosterChange::Remove(ID)).unwrap();
+    let left = change(&mut cluster, 3, MemberTableChange::Remove(ID)).unwrap();
     assert_eq!((left.members.len(), left.reservations.len()), (3, 0));
     assert_eq!(cluster.node(3).member_id(), ID);
     assert_eq!(
-        change(&mut cluster, via, RosterChange::Remove(ID)),
-        Err(RosterError::NotFound)
+        change(&mut cluster, via, MemberTableChange::Remove(ID)),
+        Err(MemberTableError::NotFound)
     );
 }
 
@@ -88,16 +88,16 @@ fn a_reservation_is_in_no_quorum_and_admits_only_its_address_once() {
     change(&mut cluster, 0, reserve(ID, 2, Promotion::CaughtUp)).unwrap();
     change(&mut cluster, 0, reserve(MemberId(3), 3, Promotion::CaughtUp)).unwrap();
     assert_eq!(
-        change(&mut cluster, 0, RosterChange::Promote(ID)),
-        Err(RosterError::NotLearner)
+        change(&mut cluster, 0, MemberTableChange::Promote(ID)),
+        Err(MemberTableError::NotLearner)
     );
-    change(&mut cluster, 0, RosterChange::Remove(MemberId(3))).unwrap();
+    change(&mut cluster, 0, MemberTableChange::Remove(MemberId(3))).unwrap();
     write(&mut cluster, 0, "alone");
 
     (1..3).for_each(|machine| cluster.start(machine));
     cluster.run_until("it votes", |cluster| voters(cluster).len() == 2);
     cluster.run_for(Duration::from_secs(3));
-    assert!(!cluster.is_formed(2));
+    assert!(!cluster.is_initialized(2));
     assert!(!list(&cluster, 0).is_growing());
 
     // The member loses its disk. Its votes are lost too, so it must not return as the same member.
@@ -132,16 +132,28 @@ fn invalid_changes_are_refused() {
     let first = cluster.node(0).member_id();
     change(&mut cluster, 0, reserve(ID, 4, Promotion::Asked)).unwrap();
     for (wrong, error) in [
-        (reserve(MemberId(77), 4, Promotion::Asked), RosterError::UrlExists),
-        (reserve(MemberId(77), 2, Promotion::Asked), RosterError::UrlExists),
-        (reserve(ID, 5, Promotion::Asked), RosterError::IdExists),
-        (reserve(first, 5, Promotion::Asked), RosterError::IdExists),
-        (reserve(MemberId(0), 5, Promotion::Asked), RosterError::IdExists),
-        (update(ID, urls(2)), RosterError::UrlExists),
-        (update(first, urls(4)), RosterError::UrlExists),
-        (update(first, Vec::new()), RosterError::BadUrls),
-        (update(MemberId(77), urls(5)), RosterError::NotFound),
-        (RosterChange::Promote(MemberId(77)), RosterError::NotFound),
+        (
+            reserve(MemberId(77), 4, Promotion::Asked),
+            MemberTableError::UrlExists,
+        ),
+        (
+            reserve(MemberId(77), 2, Promotion::Asked),
+            MemberTableError::UrlExists,
+        ),
+        (reserve(ID, 5, Promotion::Asked), MemberTableError::IdExists),
+        (reserve(first, 5, Promotion::Asked), MemberTableError::IdExists),
+        (
+            reserve(MemberId(0), 5, Promotion::Asked),
+            MemberTableError::IdExists,
+        ),
+        (update(ID, urls(2)), MemberTableError::UrlExists),
+        (update(first, urls(4)), MemberTableError::UrlExists),
+        (update(first, Vec::new()), MemberTableError::BadUrls),
+        (update(MemberId(77), urls(5)), MemberTableError::NotFound),
+        (
+            MemberTableChange::Promote(MemberId(77)),
+            MemberTableError::NotFound,
+        ),
     ] {
         assert_eq!(change(&mut cluster, 1, wrong.clone()), Err(error), "{wrong:?}");
     }
@@ -151,10 +163,10 @@ fn invalid_changes_are_refused() {
             vec![format!("http://h:{number}")],
             Promotion::Asked,
         );
-        let refusal = change(&mut cluster, 0, RosterChange::Reserve(reservation)).err();
+        let refusal = change(&mut cluster, 0, MemberTableChange::Reserve(reservation)).err();
         assert_eq!(
             refusal,
-            (number == MAX_RESERVATIONS).then_some(RosterError::TooManyReservations)
+            (number == MAX_RESERVATIONS).then_some(MemberTableError::TooManyReservations)
         );
     }
 }
@@ -164,21 +176,21 @@ fn a_removal_by_id_keeps_a_live_majority() {
     let mut cluster = three_and(Vec::new(), 903);
     let leader = cluster.leader().unwrap();
     let (dead, alive) = ((leader + 1) % 3, (leader + 2) % 3);
-    let remove = [leader, dead, alive].map(|at| RosterChange::Remove(cluster.node(at).member_id()));
+    let remove = [leader, dead, alive].map(|at| MemberTableChange::Remove(cluster.node(at).member_id()));
     let [remove_leader, remove_dead, remove_alive] = remove;
     cluster.kill(dead);
     cluster.run_for(Duration::from_secs(3));
     for needed in [&remove_alive, &remove_leader] {
         assert_eq!(
             change(&mut cluster, leader, needed.clone()),
-            Err(RosterError::NoLiveMajority)
+            Err(MemberTableError::NoLiveMajority)
         );
     }
     change(&mut cluster, leader, remove_dead).unwrap();
     change(&mut cluster, leader, remove_leader).unwrap();
     assert_eq!(
         change(&mut cluster, alive, remove_alive),
-        Err(RosterError::OnlyVoter)
+        Err(MemberTableError::OnlyVoter)
     );
     write(&mut cluster, alive, "alone");
 }
@@ -244,14 +256,19 @@ fn reservations_and_ids_survive_snapshots_and_restarts() {
 
 /// Repeats a change like kubeadm, until it succeeds or `repeated` shows that an earlier attempt did. Each of the first
 /// attempts meets a crash or a partition, mostly of the leader.
-fn insist(cluster: &mut Cluster, rng: &mut fastrand::Rng, wanted: &RosterChange, repeated: RosterError) {
+fn insist(
+    cluster: &mut Cluster,
+    rng: &mut fastrand::Rng,
+    wanted: &MemberTableChange,
+    repeated: MemberTableError,
+) {
     for attempt in 0..50 {
         let token = cluster.ask(rng.usize(0..3), request(wanted.clone()));
         if attempt < 3 {
             disturb(cluster, rng);
         }
         cluster.run_for(Duration::from_secs(1));
-        if let Some(Ok(Answer::Roster(answer))) = cluster.answer(token).map(|response| &response.outcome)
+        if let Some(Ok(Answer::MemberTable(answer))) = cluster.answer(token).map(|response| &response.outcome)
             && answer
                 .as_ref()
                 .as_ref()
@@ -304,7 +321,7 @@ fn a_member_is_reserved_promoted_and_removed_despite_crashes_and_leader_changes(
             &mut cluster,
             &mut rng,
             &reserve(ID, 4, promotion),
-            RosterError::IdExists,
+            MemberTableError::IdExists,
         );
         cluster.start(3);
         (0..3).for_each(|_| disturb(&mut cluster, &mut rng));
@@ -317,8 +334,8 @@ fn a_member_is_reserved_promoted_and_removed_despite_crashes_and_leader_changes(
             insist(
                 &mut cluster,
                 &mut rng,
-                &RosterChange::Promote(ID),
-                RosterError::NotLearner,
+                &MemberTableChange::Promote(ID),
+                MemberTableError::NotLearner,
             );
         }
         let votes = |cluster: &Cluster, at| listed(cluster, at, ID).is_some_and(|listed| listed.member.voter);
@@ -328,8 +345,8 @@ fn a_member_is_reserved_promoted_and_removed_despite_crashes_and_leader_changes(
         insist(
             &mut cluster,
             &mut rng,
-            &RosterChange::Remove(ID),
-            RosterError::NotFound,
+            &MemberTableChange::Remove(ID),
+            MemberTableError::NotFound,
         );
         let is_gone = |list: MemberList| list.members.len() == 3 && list.reservations.is_empty();
         cluster.run_until("it is gone", |cluster| {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftkv_protocol::{Consistency, ErrorCode};
+use raftkv_replica::{LogEvent, ReplicaSettings, WarningKind};
 
 use super::steps::{
     Cluster, Moves, add, code, config, found, get, is_ready, joiner, name, put, remove, voters,
     why_not_ready, write,
 };
-use raftkv_core::replica::{LogEvent, ReplicaSettings, WarningKind};
 
 const BACKUP: Option<u64> = Some(7);
 const A_WHILE: Duration = Duration::from_secs(10);
@@ -43,10 +43,10 @@ fn is_superseded(cluster: &Cluster, machine: usize) -> bool {
 
 /// Empties superseded directories like the server, until all machines are voters of one cluster.
 fn form(cluster: &mut Cluster, count: usize) {
-    let is_formed = |cluster: &Cluster| voters(cluster).len() == count && cluster.all_ready();
+    let is_initialized = |cluster: &Cluster| voters(cluster).len() == count && cluster.all_ready();
     let superseded = |cluster: &Cluster| (0..count).find(|machine| is_superseded(cluster, *machine));
     let end = cluster.now.after(A_WHILE * 6);
-    while !is_formed(cluster) {
+    while !is_initialized(cluster) {
         let statuses = || (0..count).map(|machine| cluster.node(machine).status(cluster.now));
         assert!(cluster.now < end, "{:#?}", statuses().collect::<Vec<_>>());
         cluster.run_for(Duration::from_millis(50));
@@ -106,7 +106,7 @@ fn random_run(seed: u64) {
             0 => cluster.kill(machine),
             1 => cluster.isolate(machine),
             2..=5 => cluster.rejoin(machine),
-            6 if !cluster.is_up(machine) || cluster.is_formed(machine) => {}
+            6 if !cluster.is_up(machine) || cluster.is_initialized(machine) => {}
             // A leader may have admitted the empty node already, which then needs `member replace`.
             6 if !cluster.log_events.iter().any(is_election) => {
                 cluster.restore(machine, BACKUP);

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Answer, Command, Consistency, ErrorCode, Request, Response, ScrubCommand, ScrubState};
+use raftkv_replica::cold_files::FilesChecked;
+use raftkv_replica::{LogEvent, ReplicaSettings, ScrubConfig};
 
 use super::steps::{
     Cluster, Moves, Rot, add, address, code, config, found, get, hashes_agree, installs, is_ready, joiner,
     name, put, quarantined, replace, tiny, transfer, write_many,
 };
-use raftkv_core::cold_files::FilesChecked;
-use raftkv_core::replica::{LogEvent, ReplicaSettings, ScrubConfig};
 
 /// Passes in quick succession, with chunks of three keys.
 const HASTY: ScrubConfig = ScrubConfig {
@@ -436,12 +436,12 @@ fn two_nodes_with_different_records_say_so_and_go_on() {
 fn no_false_alarm_across_flushes_restarts_snapshots_and_changes_of_leaders_and_members() {
     for seed in 0..6 {
         let configs = (1..=3).map(|number| scrubbing(tiny(number), HASTY));
-        let newcomer = ReplicaSettings {
+        let new_node = ReplicaSettings {
             introduction: joiner(4, 1).introduction,
             join: joiner(4, 1).join,
             ..scrubbing(tiny(4), HASTY)
         };
-        let mut cluster = Cluster::new(configs.chain([newcomer]).collect(), 30 + seed);
+        let mut cluster = Cluster::new(configs.chain([new_node]).collect(), 30 + seed);
         (0..3).for_each(|machine| cluster.start(machine));
         let three_are_ready = |cluster: &Cluster| (0..3).all(|machine| is_ready(cluster, machine));
         cluster.run_until("three are ready", three_are_ready);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::ReplicaSettings;
+use raftkv_replica::ReplicaSettings;
 
 use super::steps::{Cluster, WHILE, add, code, joiner, name, three_and};
 
@@ -52,7 +52,7 @@ fn a_new_node_warns_as_soon_as_it_has_joined() {
     start(&mut cluster, 3, "3600");
     cluster.run_for(WHILE);
     assert_eq!(code(&cluster.call(0, add(name(4)))), None);
-    cluster.run_until("it has a log", |cluster| cluster.is_formed(3));
+    cluster.run_until("it has a log", |cluster| cluster.is_initialized(3));
     cluster.run_for(Duration::from_millis(100));
     assert_eq!(warners(&cluster, 4), [3]);
     let warning = warning(&cluster, 3).unwrap();

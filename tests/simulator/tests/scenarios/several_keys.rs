@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raftkv_protocol::{Answer, RangePage};
+use raftkv_replica::Token;
 
 use super::steps::{Cluster, Moves, config, put, tiny};
-use raftkv_core::replica::Token;
 
 fn keys(numbers: impl IntoIterator<Item = usize>) -> Vec<String> {
     numbers.into_iter().map(|number| format!("key{number}")).collect()

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::Placement;
-use raftkv_protocol::{Consistency, Response};
+use raftkv_protocol::{Consistency, Placement, Response};
 
 use super::steps::{
     Cluster, Moves, ONE_WAY, add_held, code, found, get, is_ready, joiner, name, place, put, refusal, remove,
@@ -48,13 +47,10 @@ fn r149_a_member_that_keeps_failing_waits_ever_longer() {
         cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
         cluster.start(preferred);
     };
-    for least in [3, 60, 600] {
+    for min in [3, 60, 600] {
         fail(&mut cluster);
         let waited = time_to_lead(&mut cluster, preferred);
-        assert!(
-            (seconds(least)..seconds(least + 2)).contains(&waited),
-            "{waited:?}"
-        );
+        assert!((seconds(min)..seconds(min + 2)).contains(&waited), "{waited:?}");
     }
     fail(&mut cluster);
     prefer(&mut cluster, &[preferred]);

@@ -7,13 +7,12 @@ use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{
     BackupRequest, Command, Consistency, ErrorCode, Lifetime, Op, Previous, Request, Revision, Txn,
 };
+use raftkv_replica::{Hop, Input, LogEvent, Output};
 
 use super::steps::{
     Cluster, Moves, RESERVE, code, delete, delete_together, filled, found, get, hashes_agree, installs,
     leave, overwrite, put, roles, value, why_not_ready, with_stopped_follower, write_many, write_request,
 };
-use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::{Hop, LogEvent};
 
 #[test]
 fn a_delete_of_more_than_the_free_space_stays_in_history_unless_the_disk_is_nearly_full() {

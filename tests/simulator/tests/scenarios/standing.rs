@@ -2,20 +2,17 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::internal::{NodeMessage, Occasion, Pieces, WantedRows};
 use raftkv_protocol::{
-    Consistency, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, NodeId, PeerMessage,
-    RejoinMessage, Revision,
+    Consistency, ErrorCode, JoinRequest, JoinRequestPath, MembershipMessage, NodeId, NodeMessage, Occasion,
+    PeerMessage, Pieces, RejoinMessage, Revision, WantedRows,
 };
+use raftkv_replica::{Input, Output, RemainingFiles, WarningKind};
 
 use super::steps::{
     Cluster, Moves, WHILE, address, code, damage, get, has, installs, list, move_node3, name, put, remove,
     removed_by_force, reports_ready, site_with, tiny, transfer, wait_beside, wait_for, why_not_ready, write,
     write_many,
 };
-use raftkv_core::internal::RemainingFiles;
-use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::WarningKind;
 
 /// A cluster on the first `size` machines, and spare machines with the same flags.
 fn site(size: usize, spares: usize, seed: u64) -> Cluster {
@@ -53,7 +50,9 @@ fn r123_a_node_without_a_log_sends_pieces_only_of_a_trusted_state_and_only_to_me
             Input::Peer(PeerMessage::Node(NodeMessage::AskPieces(Box::new(request)))),
         );
         node.poll(now, &mut outputs);
-        outputs.iter().any(|output| matches!(output, Output::Mend(_)))
+        outputs
+            .iter()
+            .any(|output| matches!(output, Output::PartialRepair(_)))
     });
     assert_eq!(reads, [true, false, false]);
 }
@@ -228,10 +227,10 @@ const FIRST_NOTICES: [FirstNotice; 2] = [FirstNotice::Announcement, FirstNotice:
 fn assert_stops_at_its_return(cluster: &mut Cluster, other: usize, notice: FirstNotice) {
     if notice == FirstNotice::Consensus {
         cluster.loses = Some(|message| {
-            let PeerMessage::Node(NodeMessage::Statement(statement)) = message else {
+            let PeerMessage::Node(NodeMessage::NodeReport(node_report)) = message else {
                 return false;
             };
-            matches!(&statement.occasion, Occasion::Announces(presence) if presence.name != name(1))
+            matches!(&node_report.occasion, Occasion::Announces(announcement) if announcement.name != name(1))
         });
     }
     start_with_clocks(cluster, &[0]);
@@ -404,11 +403,11 @@ fn r102_no_cluster_is_founded_while_a_damaged_member_calls() {
     list(&mut cluster, 0, &[]);
     damage(&mut cluster, 1);
     cluster.start_with(0, |start| {
-        start.settings.founding_wait = raftkv_core::internal::FOUNDING_WAIT
+        start.settings.bootstrap_wait = raftkv_replica::BOOTSTRAP_WAIT
     });
     cluster.run_for(WHILE);
     assert!(
-        !cluster.is_formed(0)
+        !cluster.is_initialized(0)
             && why_not_ready(&cluster, 0).contains("node2 at 127.0.0.1:7002 has damaged files")
     );
 
@@ -431,7 +430,7 @@ fn r102_a_late_message_from_before_its_log_does_not_hide_a_member() {
     cluster.wipe(0);
     list(&mut cluster, 0, &[]);
     cluster.start_with(0, |start| {
-        start.settings.founding_wait = raftkv_core::internal::FOUNDING_WAIT
+        start.settings.bootstrap_wait = raftkv_replica::BOOTSTRAP_WAIT
     });
     cluster.run_for(Duration::from_millis(250));
     cluster.isolate(1);
@@ -443,7 +442,7 @@ fn r102_a_late_message_from_before_its_log_does_not_hide_a_member() {
         cluster.inject(0, PeerMessage::Introduce(empty));
     }
     cluster.run_for(Duration::from_secs(1));
-    assert!(!cluster.is_formed(0));
+    assert!(!cluster.is_initialized(0));
 }
 
 #[test]
@@ -455,7 +454,7 @@ fn r102_a_later_message_does_not_hide_damaged_files() {
         cluster.wipe(0);
         list(&mut cluster, 0, &[]);
         cluster.start_with(0, |start| {
-            start.settings.founding_wait = raftkv_core::internal::FOUNDING_WAIT
+            start.settings.bootstrap_wait = raftkv_replica::BOOTSTRAP_WAIT
         });
         cluster.run_for(Duration::from_secs(1));
         cluster.isolate(1);
@@ -477,9 +476,9 @@ fn r102_a_later_message_does_not_hide_damaged_files() {
         };
         cluster.tell(0, message);
         cluster.run_for(Duration::from_secs(1));
-        assert!(!cluster.is_formed(0), "{kind}");
+        assert!(!cluster.is_initialized(0), "{kind}");
         cluster.run_for(WHILE);
-        assert!(cluster.is_formed(0), "a silent node holds up nobody");
+        assert!(cluster.is_initialized(0), "a silent node holds up nobody");
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use raftkv_node::rights::{Edition, Need};
 use raftkv_protocol::{
     Answer, AuthCommand, AuthImport, CheckedCommand, Consistency, ErrorCode, Guard, ImportedUser, KeySpan,
-    Password, Permission, PermissionKind, ROOT, Request, Revision, RosterRequest, SigningKey, WatchRequest,
-    WatchStart,
+    MemberTableRequest, Password, Permission, PermissionKind, ROOT, Request, Revision, SigningKey,
+    WatchRequest, WatchStart,
 };
 
 use super::steps::{Cluster, Moves, code, found, get, put};
-use raftkv_core::rights::{Edition, Need};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -59,12 +59,7 @@ fn stale() -> Request {
 fn r79_a_change_of_users_in_the_log_keeps_local_reads_waiting_for_a_leader() {
     let (mut cluster, leader) = with_secret(900);
     // Both entries are in the last write, so the stored commit index is before them.
-    cluster.enqueue(
-        leader,
-        changing(add(ROOT)),
-        raftkv_core::replica::Hop::First,
-        SECOND,
-    );
+    cluster.enqueue(leader, changing(add(ROOT)), raftkv_replica::Hop::First, SECOND);
     change(&mut cluster, leader, enable());
     restart_alone(&mut cluster, leader);
     let watch = Request::Watch(WatchRequest {
@@ -194,7 +189,10 @@ fn r81_a_status_waits_for_the_replay_and_a_probe_does_not() {
     let probe = cluster.ask_within(leader, Request::Status, Duration::ZERO);
     let early = cluster.answer(probe).unwrap();
     assert!(matches!(&early.outcome, Ok(Answer::Status(status)) if status.revision == Revision(1)));
-    let waiting = [Request::Status, Request::Roster(RosterRequest::List.into())];
+    let waiting = [
+        Request::Status,
+        Request::MemberTable(MemberTableRequest::List.into()),
+    ];
     for token in waiting.map(|request| cluster.ask(leader, request)) {
         let response = cluster.wait(token);
         assert_eq!((code(&response), response.header.revision), (None, Revision(2)));

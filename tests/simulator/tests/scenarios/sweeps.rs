@@ -5,9 +5,9 @@ use std::time::Duration;
 use raftkv_protocol::{
     Answer, Command, Consistency, KeySpan, LeaseId, Lifetime, Op, Previous, RangeRequest, Request, Shape, Txn,
 };
+use raftkv_store::Store;
 
 use super::steps::{Cluster, found, get, hashes_agree, put, tiny, write_request};
-use raftkv_core::store::Store;
 
 const LEASE: LeaseId = LeaseId(7);
 const KEYS: u64 = 4200;

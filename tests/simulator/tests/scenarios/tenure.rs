@@ -8,9 +8,9 @@ use raftkv_protocol::{
     Answer, CheckedCommand, Command, ErrorCode, Hold, LeaseId, Limits, Once, Op, OpResult, Replay, Request,
     Response, Revision, Txn,
 };
+use raftkv_store::Looked;
 
 use super::steps::{Cluster, Moves, code, granted, lease, opened, put_on_lease, write_request};
-use raftkv_core::store::Looked;
 
 fn increment() -> CheckedCommand {
     let command = Command::Txn(Txn {

@@ -5,8 +5,7 @@ use std::time::Duration;
 use raftkv_protocol::{
     Command, Consistency, GroupId, LeaseId, Lifetime, Op, PeerMessage, Previous, RaftBody, RaftMessage, Txn,
 };
-
-use raftkv_core::store::Looked;
+use raftkv_store::Looked;
 
 use super::steps::{Cluster, Moves, found, get, put, put_with_ttl, write_request};
 

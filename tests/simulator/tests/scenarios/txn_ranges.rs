@@ -1,13 +1,13 @@
 //! Transactions over ranges have the same result on every node, whatever it has flushed and however it got
 //! its state.
 
-use raftkv_core::internal::Input;
 use std::time::Duration;
 
 use raftkv_protocol::{
     Answer, Command, Compare, ErrorCode, Keys, Lifetime, Op, OpResult, Previous, Relation, Request, Shape,
     Test, Txn,
 };
+use raftkv_replica::Input;
 
 use super::steps::{
     Cluster, Moves, code, config, hashes_agree, installs, put, put_with_ttl, tiny, with_lease, write_many,

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::Input;
-use raftkv_protocol::internal::Placement;
-use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RosterChange, RosterError};
+use raftkv_protocol::{
+    ErrorCode, MemberTableChange, MemberTableError, MembershipMessage, PeerMessage, Placement,
+};
+use raftkv_replica::Input;
 
 use super::steps::{
     Cluster, FOR_GOOD, Moves, add, add_held, change, code, config, delete, elections, is_flush, is_ready,
@@ -135,10 +136,10 @@ fn r64_a_change_that_makes_the_quorum_need_a_bad_disk_is_refused() {
             let response = cluster.call(leader, request);
             assert!(refusal(&response).contains(&format!("the disk of {}", name(bad + 1))));
         }
-        let by_id = RosterChange::Remove(cluster.node(good).member_id());
+        let by_id = MemberTableChange::Remove(cluster.node(good).member_id());
         assert_eq!(
             change(&mut cluster, leader, by_id),
-            Err(RosterError::NoLiveMajority)
+            Err(MemberTableError::NoLiveMajority)
         );
         assert_eq!(voters(&cluster).len(), 3);
 
@@ -268,8 +269,8 @@ fn one_and_a_joiner() -> Cluster {
     cluster
 }
 
-fn is_room_report(message: &PeerMessage) -> bool {
-    matches!(message, PeerMessage::Membership(MembershipMessage::Room(_)))
+fn is_free_space_report(message: &PeerMessage) -> bool {
+    matches!(message, PeerMessage::Membership(MembershipMessage::FreeSpace(_)))
 }
 
 #[test]
@@ -278,7 +279,7 @@ fn r64_a_restarted_leader_does_not_promote_a_learner_with_a_full_disk() {
     nearly_fill_disk(&mut cluster, 1);
     add_and_wait(&mut cluster, 0, 1);
     // The report that answers a start can be lost.
-    for loses in [None, Some(is_room_report as fn(&PeerMessage) -> bool)] {
+    for loses in [None, Some(is_free_space_report as fn(&PeerMessage) -> bool)] {
         cluster.loses = loses;
         cluster.run_for(Duration::from_millis(100));
         cluster.start(0);
@@ -341,14 +342,14 @@ fn r64_a_restarted_leader_keeps_the_voter_that_makes_up_for_a_bad_disk() {
 #[test]
 fn r64_a_change_waits_for_the_reports_that_its_quorum_needs() {
     let mut cluster = one_and_a_joiner();
-    cluster.loses = Some(is_room_report);
+    cluster.loses = Some(is_free_space_report);
     add_and_wait(&mut cluster, 0, 1);
     assert_eq!(voters(&cluster), ["node1"]);
     let response = cluster.call(0, promote(name(2)));
     assert!(refusal(&response).contains("node2 has not reported"));
 
     let (mut cluster, [leader, one, _]) = started();
-    cluster.loses = Some(is_room_report);
+    cluster.loses = Some(is_free_space_report);
     cluster.run_for(Duration::from_secs(6));
     let removal = cluster.ask(leader, remove(name(one + 1)));
     cluster.run_for(Duration::from_millis(100));

@@ -106,7 +106,7 @@ fn callers_without_pauses_in_one_zone_share_their_syncs_and_cause_few_messages()
         longest_pause_us: 100,
     };
     // The script sends each put in its own append, which both followers acknowledge.
-    for (is_at_leader, most_messages) in [(true, 4.1), (false, 10.1)] {
+    for (is_at_leader, max_messages) in [(true, 4.1), (false, 10.1)] {
         let (mut cluster, leader, follower) = three_zones(Duration::from_micros(400));
         slowest_put(
             &mut cluster,
@@ -117,10 +117,7 @@ fn callers_without_pauses_in_one_zone_share_their_syncs_and_cause_few_messages()
             cluster.senders.len() as u32,
             cluster.syncs.values().sum::<usize>(),
         );
-        assert!(
-            f64::from(messages) / 512.0 <= most_messages,
-            "{messages} messages"
-        );
+        assert!(f64::from(messages) / 512.0 <= max_messages, "{messages} messages");
         assert!(syncs <= 48, "{syncs} syncs");
     }
 }

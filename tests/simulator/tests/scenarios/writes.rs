@@ -7,10 +7,9 @@ use raftkv_protocol::{
     WatchRequest, WatchStart,
 };
 use raftkv_raft::Transition;
+use raftkv_replica::{ForwardOutcome, Hop, Input, LogEvent};
 
 use super::steps::{Cluster, Moves, code, delete, found, from, get, put, write_request};
-use raftkv_core::internal::Input;
-use raftkv_core::replica::{ForwardOutcome, Hop, LogEvent};
 
 #[test]
 fn every_node_takes_writes_and_reads() {
@@ -443,9 +442,9 @@ fn transitions_are_reported() {
         *machine == leader && matches!(log_event, LogEvent::Transition(Transition::Elected { .. }))
     };
     assert!(cluster.log_events.iter().any(is_election));
-    let formed = cluster
+    let initialized = cluster
         .log_events
         .iter()
         .filter(|(_, log_event)| matches!(log_event, LogEvent::Formed(_)));
-    assert_eq!(formed.count(), 3);
+    assert_eq!(initialized.count(), 3);
 }

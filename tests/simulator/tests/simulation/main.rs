@@ -6,8 +6,8 @@ mod rejoins;
 
 use std::path::{Path, PathBuf};
 
-use raftkv_simulator::simulation::sweep::{self, Sample};
-use raftkv_simulator::simulation::{Options, Scenario, run, search, shrink};
+use raftkv_simulator::sweep::{self, Sample};
+use raftkv_simulator::{Options, Scenario, run, search, shrink};
 
 #[test]
 fn no_seed_breaks_an_invariant() {

@@ -1,6 +1,6 @@
 //! Time without a leader, with the timeouts of a real server.
 
-use raftkv_simulator::simulation::{
+use raftkv_simulator::{
     Action, Asked, Ending, LeaderFault, NodeSet, Options, Plan, Remains, Scenario, Statistics, Step, run,
 };
 

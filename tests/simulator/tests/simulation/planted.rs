@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use raftkv_simulator::simulation::reproducers::{self, Reproducer, Row};
-use raftkv_simulator::simulation::{Profile, mutants, sweep};
+use raftkv_simulator::reproducers::{self, Reproducer, Row};
+use raftkv_simulator::{Profile, mutants, sweep};
 
 fn rows() -> Vec<Row> {
     reproducers::read(&reproducers::table()).unwrap_or_else(|error| panic!("{error}"))

@@ -1,6 +1,6 @@
 //! Disks are wiped and damaged far more often than in the usual runs. `REJOIN_SEEDS` sets the number of seeds.
 
-use raftkv_simulator::simulation::{Action, FaultKind, Options, Outcome, Scenario, Step, run, sweep};
+use raftkv_simulator::{Action, FaultKind, Options, Outcome, Scenario, Step, run, sweep};
 
 const REPLACED: &str = "member replaced without an operator";
 

@@ -28,11 +28,11 @@ const SERIES: [Fault; 7] = [
 ];
 
 /// Two nodes take turns, and the cluster replaces each only three times a day.
-const MOST_LOST_DISKS: usize = 6;
+const MAX_LOST_DISKS: usize = 6;
 
 pub(crate) fn of_round(round: usize) -> Fault {
     match SERIES[round % SERIES.len()] {
-        Fault::LostDisk if round / SERIES.len() >= MOST_LOST_DISKS => Fault::KilledLeader,
+        Fault::LostDisk if round / SERIES.len() >= MAX_LOST_DISKS => Fault::KilledLeader,
         fault => fault,
     }
 }

@@ -5,10 +5,9 @@ mod site;
 
 use bytes::BytesMut;
 use raftkv_harness::{Deadline, Exit, Node, PATIENCE, block_on, eventually, ok, recover};
-use raftkv_protocol::internal::NodeMessage;
 use raftkv_protocol::{
-    ClusterId, ClusterVersion, Force, FormedIn, Introduction, MemberCommand, MembershipMessage, NodeId,
-    PeerMessage, Promotion, RejoinMessage, Speaker, VersionMessage, encode_peer,
+    ClusterId, ClusterVersion, Force, Introduction, KnownCluster, MemberCommand, MembershipMessage, NodeId,
+    NodeMessage, PeerMessage, Promotion, RejoinMessage, Speaker, VersionMessage, encode_peer,
 };
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 
@@ -38,7 +37,7 @@ fn is_heard(site: &Site, name: &str, node: &Node) -> bool {
         http: None,
         peers: Vec::new(),
         heard: Vec::new(),
-        formed: Some(FormedIn {
+        initialized: Some(KnownCluster {
             cluster: ClusterId(1),
             members: Vec::new(),
         }),
@@ -205,7 +204,7 @@ fn only_the_certificate_of_a_node_takes_the_place_of_a_lost_member() {
         http: None,
         peers: Vec::new(),
         heard: Vec::new(),
-        formed: None,
+        initialized: None,
     });
     let (highest, answered) = (ClusterVersion::HIGHEST, Some(1));
     let request = NodeMessage::Rejoin(RejoinMessage::Request {

@@ -11,9 +11,8 @@ pub(crate) mod restore;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raftkv_core::store::history::Direction;
 use raftkv_harness::{Cluster, Deadline, Kvctl, Links, Node, NodeFlags, PortBlock, ok, restore};
-use raftkv_protocol::Revision;
+use raftkv_protocol::{Order, Revision};
 use raftkv_tests::ledger::{Ledger, Load, LoadPlan, StoppedNode, assert_all_keys};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -117,7 +116,7 @@ fn a_backup_taken_under_load_holds_every_acknowledged_write_and_the_past() {
     for look in 0..=LOOKS_BACK {
         let at = Revision(first + (last - first) * look / LOOKS_BACK);
         let found = stopped
-            .records_at(at, Direction::Ascending)
+            .records_at(at, Order::Ascending)
             .expect("the revision is kept");
         ledger.check(&found, at).expect("all acknowledged writes");
     }

@@ -468,7 +468,7 @@ fn unread_answers_of_writes_do_not_pile_up_in_grpc() {
 /// The node refuses the calls that it cannot begin within a second, so their number depends on the machine. They are
 /// repeated until the node has admitted `calls.start()`.
 fn all_at_once(port: u16, request: &[u8], calls: RangeInclusive<usize>) -> usize {
-    let ((least, clients), admitted) = (calls.into_inner(), Cell::new(0));
+    let ((min, clients), admitted) = (calls.into_inner(), Cell::new(0));
     let call = async |_| loop {
         let mut stream = send(port, request).await;
         let mut status = [0; 12];
@@ -476,7 +476,7 @@ fn all_at_once(port: u16, request: &[u8], calls: RangeInclusive<usize>) -> usize
         if !status.ends_with(b"429") {
             admitted.set(admitted.get() + 1);
             break tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.is_ok() && is_done;
-        } else if admitted.get() >= least {
+        } else if admitted.get() >= min {
             break false;
         }
     };

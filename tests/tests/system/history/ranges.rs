@@ -269,12 +269,12 @@ fn listing_costs_a_page_of_memory_and_the_past_is_as_it_was_recorded() {
         for order in [Order::Ascending, Order::Descending, Order::Ascending] {
             let (mut stream, mut keys, begin) =
                 (client.prefix("key").order(order).stream(), 0_u64, Instant::now());
-            let mut most = 0;
+            let mut max = 0;
             while let Some(kv) = stream.next().await {
                 kv.expect("the listing continues");
                 keys += 1;
                 if keys.is_multiple_of(KEYS / 16) {
-                    most = most.max(resident_bytes(cluster.node(0)));
+                    max = max.max(resident_bytes(cluster.node(0)));
                 }
             }
             let took = begin.elapsed();
@@ -282,12 +282,12 @@ fn listing_costs_a_page_of_memory_and_the_past_is_as_it_was_recorded() {
                 "{order:?}: {keys} keys in {took:?}, {} keys/s; memory {} MiB before, {} MiB at most",
                 (keys as f64 / took.as_secs_f64()) as u64,
                 before >> 20,
-                most >> 20
+                max >> 20
             );
             assert_eq!((keys, stream.at()), (KEYS, Some(newest)));
             assert!(
-                most < before + LISTING_BYTES,
-                "{before} bytes before, {most} at most"
+                max < before + LISTING_BYTES,
+                "{before} bytes before, {max} at most"
             );
         }
         let begin = Instant::now();

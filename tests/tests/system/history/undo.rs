@@ -11,8 +11,9 @@ use std::process::{Command, Stdio};
 use raftkv_client::connection::Connection;
 use raftkv_client::{KeySpan, Revision, UndoAction};
 use raftkv_harness::{Binaries, Cluster, PATIENCE, Printed, eventually, ok};
-use raftkv_protocol::internal::{Exchange, UndoCapacity, UndoOptions, UndoStep, UndoSubject};
-use raftkv_protocol::{At, Limits, Request, RequestId};
+use raftkv_protocol::{
+    At, Exchange, Limits, Request, RequestId, UndoCapacity, UndoOptions, UndoStep, UndoSubject,
+};
 use serde_json::{Value, json};
 
 use crate::client::{client, run};

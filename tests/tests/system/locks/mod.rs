@@ -271,17 +271,17 @@ fn a_semaphore_is_held_by_as_many_as_it_has_permits_and_never_by_more() {
     run(async {
         let client = client(&cluster);
         let semaphore = client.semaphore("pool", NonZeroUsize::new(PERMITS).expect("some"));
-        let (holding, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let (holding, max) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
         let all_hold = Arc::new(tokio::sync::Barrier::new(PERMITS));
         let tasks: Vec<_> = (0..TASKS)
             .map(|_| {
                 let (semaphore, all_hold) = (semaphore.clone(), Arc::clone(&all_hold));
-                let (holding, most) = (Arc::clone(&holding), Arc::clone(&most));
+                let (holding, max) = (Arc::clone(&holding), Arc::clone(&max));
                 tokio::spawn(async move {
                     for round in 0..ROUNDS {
                         let permit = semaphore.acquire().await.expect("acquired");
                         let now = holding.fetch_add(1, Ordering::SeqCst) + 1;
-                        most.fetch_max(now, Ordering::SeqCst);
+                        max.fetch_max(now, Ordering::SeqCst);
                         // The loop only ends if as many clients as there are permits hold one at the same
                         // time.
                         if round == 0 {
@@ -297,7 +297,7 @@ fn a_semaphore_is_held_by_as_many_as_it_has_permits_and_never_by_more() {
         for task in tasks {
             soon("their turns", task).await.expect("no panic");
         }
-        assert_eq!(most.load(Ordering::SeqCst), PERMITS);
+        assert_eq!(max.load(Ordering::SeqCst), PERMITS);
         assert_eq!(semaphore.queue_len().await.expect("read"), 0);
         let permits: Vec<_> = [semaphore.try_acquire().await, semaphore.try_acquire().await]
             .into_iter()

@@ -250,14 +250,14 @@ fn the_second_site_shows_its_lag_and_each_recovery_begins_above_the_one_before()
     let cut = Instant::now();
     assert_eq!(sites.cluster.get(3, "last").status, 200);
     wait_for("a growing lag", deadline(), || {
-        let least = cut.elapsed().as_secs_f64();
+        let min = cut.elapsed().as_secs_f64();
         let lag = sites
             .cluster
             .node(leader)
             .metric("raftkv_learner_lag_seconds{member=\"n5\"}")
             .unwrap();
-        assert!(lag >= least && sites.lag(4) >= Some(least), "{lag} after {least}");
-        (least > 1.0).then_some(()).ok_or("too early")
+        assert!(lag >= min && sites.lag(4) >= Some(min), "{lag} after {min}");
+        (min > 1.0).then_some(()).ok_or("too early")
     });
     FIRST
         .into_iter()

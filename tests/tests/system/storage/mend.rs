@@ -20,7 +20,7 @@ const SMALL_BYTES: usize = 300;
 /// Largest distance between two keys of one table whose values are in it.
 const BETWEEN_VALUES: usize = 20;
 /// Limit for the memory of a node at any size of the data, in KiB.
-const MOST_MEMORY_KIB: u64 = 2 << 20;
+const MAX_MEMORY_KIB: u64 = 2 << 20;
 
 /// The value of each key; `None`: it is deleted.
 type Keys = BTreeMap<String, Option<String>>;
@@ -227,7 +227,7 @@ fn a_value_is_mended_in_place_and_blocks_in_bounded_memory() {
             .nth(1);
         let peak_kib: u64 = peak.unwrap().parse().unwrap();
         println!("node {node} has used {} MiB of memory", peak_kib >> 10);
-        assert!(peak_kib < MOST_MEMORY_KIB);
+        assert!(peak_kib < MAX_MEMORY_KIB);
     }
 }
 

@@ -4,8 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use raftkv_core::store::base::{Base, BaseConfig, BaseView, LsmBase, Row};
 use raftkv_harness::{Deadline, Exit, Node, NodeFlags, PortBlock, ok, wait_for};
+use raftkv_store::base::{Base, BaseConfig, BaseView, LsmBase, Row};
 use serde_json::Value;
 
 /// Timeout in seconds for operations that take seconds on an idle machine.

@@ -1,7 +1,7 @@
 //! The keys that are left to a client with few rights.
 
 use raftkv_client::{Client, Error, ErrorCode, KeySpan};
-use raftkv_protocol::internal::common_spans;
+use raftkv_protocol::common_spans;
 
 /// Returns the parts of a range that the client may read, after its read of the whole range has failed with `error`.
 /// There are none if that error has another cause.

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use raftkv_client::Revisions;
-use raftkv_protocol::internal::shell_word;
+use raftkv_protocol::shell_word;
 
 /// Flags whose values select the cluster and the client.
 const CONNECTION_FLAGS: [&str; 8] = [

@@ -4,7 +4,7 @@
 use std::fmt::Write;
 
 pub(crate) use raftkv_cli::escaped;
-use raftkv_protocol::internal::is_control;
+use raftkv_protocol::is_control;
 use serde_json::Value;
 
 /// Formats bytes like [`escaped`], between double quotes.

@@ -40,7 +40,7 @@ impl Inode {
     }
 
     /// Minimum that survives a power loss: blocks with unsynced writes lose their whole content.
-    pub(super) fn least_durable(&self) -> Vec<u8> {
+    pub(super) fn min_durable(&self) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         for block in self.dirty_blocks() {
             bytes[block_range(block, self.durable.len())].fill(0);

@@ -301,7 +301,7 @@ impl State {
             .directory
             .durable()
             .iter()
-            .map(|(name, id)| (name.clone(), self.inodes[id].least_durable()))
+            .map(|(name, id)| (name.clone(), self.inodes[id].min_durable()))
             .collect();
         DurableImage { files }
     }

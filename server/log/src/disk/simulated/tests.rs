@@ -38,10 +38,10 @@ fn a_block_that_is_written_can_be_destroyed_with_its_synced_neighbours() {
     file.sync_data().unwrap();
     disk.sync_directory().unwrap();
     file.write_all_at(&[2; 512], 4096 + 512).unwrap();
-    let least = disk.durable_image().files["file"].clone();
+    let min = disk.durable_image().files["file"].clone();
     disk.set_unsynced(UnsyncedSectors::Destroyed);
     disk.power_lost();
-    for left in [least, content(&disk, "file")] {
+    for left in [min, content(&disk, "file")] {
         let holds_synced = |block: usize| left[block * 4096..][..4096] == [1; 4096];
         assert_eq!([0, 1, 2].map(holds_synced), [true, false, true]);
     }

@@ -105,7 +105,7 @@ impl Leader {
             undurable_bytes: 0,
             patience: shared.election_timeout(now),
             transfer: None,
-            lease: LeaseKeeper::new(shared.config.leader_leases, shared.config.least_election_timeout),
+            lease: LeaseKeeper::new(shared.config.leader_leases, shared.config.min_election_timeout),
             is_leave_asked: false,
         };
         planted!("X23_rounds_restart_in_each_term" => leader.round = Round::NONE);

@@ -262,11 +262,11 @@ fn fetch_for(shared: &mut Shared, peer: NodeId, progress: &Progress) {
         .tail_first()
         .previous()
         .expect("the tail starts past the base");
-    let most = progress.next().plus(shared.config.max_append_entries as u64 - 1);
+    let max = progress.next().plus(shared.config.max_append_entries as u64 - 1);
     shared.fetch(Fetch {
         purpose,
         from: progress.next(),
-        to: most.min(below_tail),
+        to: max.min(below_tail),
         max_bytes: shared.config.max_append_bytes,
     });
 }

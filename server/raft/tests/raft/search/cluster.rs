@@ -17,7 +17,7 @@ pub(super) const DRIFT_PPM: u32 = 100_000;
 
 /// Number of configured election time-outs for which a timer may run: four where nodes are often late, one for the random
 /// part, and one that the other disks get after a slow vote.
-const MOST_TIMEOUTS: u32 = 6;
+const MAX_TIMEOUTS: u32 = 6;
 
 const MILLION: u64 = 1_000_000;
 
@@ -96,7 +96,7 @@ impl Cluster {
                 .collect(),
             ran_at: vec![Time(0); size],
             next_read: 0,
-            longest_timer: config.election_timeout * MOST_TIMEOUTS,
+            longest_timer: config.election_timeout * MAX_TIMEOUTS,
             rng,
         }
     }

@@ -23,11 +23,11 @@ use super::history::History;
 use super::member::{Input, Member, Output, Packet, founders, node_id};
 use super::scenarios::{Action, Scenario};
 
-const MOST_NODES: usize = 6;
+const MAX_NODES: usize = 6;
 
 /// Number of steps after which a slow node must finish its writes. Each repeated request would add an answer that
 /// waits for them.
-const MOST_BACKLOG: u8 = 2;
+const MAX_BACKLOG: u8 = 2;
 
 /// Arrival of the answers to heartbeats. A round takes this long, so leaders send early read indexes.
 const LATE: Time = Time(100_000_000);
@@ -103,7 +103,7 @@ struct Step {
 /// The state of the whole group.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct State {
-    locals: [u32; MOST_NODES],
+    locals: [u32; MAX_NODES],
     /// Numbers of the packets that can arrive, ascending.
     network: Vec<u16>,
     history: u32,
@@ -236,7 +236,7 @@ impl Search<'_> {
                 (Time(0), Input::Restart { seed, kept, torn })
             }
             Action::Voters(bits) => {
-                let voters = (0..MOST_NODES).filter(|slot| bits >> slot & 1 == 1).map(node_id);
+                let voters = (0..MAX_NODES).filter(|slot| bits >> slot & 1 == 1).map(node_id);
                 let wanted = member.raft().configuration().towards(voters.collect(), [].into());
                 (Time(0), Input::Change(wanted, ChangeChecks::SafetyAlone))
             }
@@ -362,7 +362,7 @@ impl Search<'_> {
     fn run_prefix(&mut self) -> State {
         let scenario = self.scenario;
         let mut state = State {
-            locals: [0; MOST_NODES],
+            locals: [0; MAX_NODES],
             network: Vec::new(),
             history: self.histories.add(History::new()).0,
             used: 0,
@@ -408,7 +408,7 @@ impl Search<'_> {
     }
 
     /// Adds the successors of a state. `rounds` are those that each node has started before the search.
-    fn expand(&mut self, number: usize, rounds: [u8; MOST_NODES]) {
+    fn expand(&mut self, number: usize, rounds: [u8; MAX_NODES]) {
         let state = self.states.values[number].clone();
         for (slot, event, action) in self.events(&state) {
             let local = state.locals[slot];
@@ -418,7 +418,7 @@ impl Search<'_> {
                 let after = &self.locals[to as usize];
                 if to == local
                     || after.rounds > rounds[slot] + self.scenario.rounds
-                    || after.backlog > MOST_BACKLOG
+                    || after.backlog > MAX_BACKLOG
                 {
                     return None;
                 }

@@ -82,11 +82,11 @@ impl History {
 
     fn read_ended(&mut self, outcome: ReadOutcome) {
         let (ReadOutcome::Confirmed { id, .. } | ReadOutcome::Dropped { id }) = outcome;
-        let least = self.open_reads.remove(&id).expect("a read has one outcome");
+        let min = self.open_reads.remove(&id).expect("a read has one outcome");
         if let ReadOutcome::Confirmed { index, .. } = outcome {
             assert!(
-                index >= least,
-                "I16: stale read at {index}, after the commit of {least}"
+                index >= min,
+                "I16: stale read at {index}, after the commit of {min}"
             );
             assert!(
                 index <= self.commit.index,

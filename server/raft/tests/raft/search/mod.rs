@@ -41,7 +41,7 @@ use cluster::Totals;
 const RUNS: u64 = 3_000;
 
 /// Number of states at which the search of a scenario stops, because each one stays in memory.
-const MOST_STATES: usize = 15_000_000;
+const MAX_STATES: usize = 15_000_000;
 
 fn variable(name: &str) -> Option<u64> {
     let value = std::env::var(name).ok()?;
@@ -87,14 +87,14 @@ fn random_runs_are_safe_and_recover() {
 #[test]
 fn all_schedules_of_the_scenarios_are_safe() {
     for scenario in scenarios::SMALL {
-        let explored = exhaustive::search(scenario, |states| states > MOST_STATES);
+        let explored = exhaustive::search(scenario, |states| states > MAX_STATES);
         println!("{}: {explored:?}", scenario.name);
         assert!(explored.is_complete && explored.states > 100, "{}", scenario.name);
     }
     let Some(limit) = long_search() else { return };
     for scenario in scenarios::LARGE {
         let is_over = timer(limit / scenarios::LARGE.len() as u32);
-        let explored = exhaustive::search(scenario, |states| states > MOST_STATES || is_over());
+        let explored = exhaustive::search(scenario, |states| states > MAX_STATES || is_over());
         println!("{}: {explored:?}", scenario.name);
     }
 }

@@ -13,7 +13,7 @@ use super::cluster::Cluster;
 use super::member::{Input, Member, Packet, slot};
 
 /// Maximum number of packets that a returned copy hears.
-const MOST_PACKETS: usize = 12;
+const MAX_PACKETS: usize = 12;
 
 pub(super) struct OlderDisks {
     rng: Rng,
@@ -48,7 +48,7 @@ impl OlderDisks {
         let (id, node) = (copy.raft().id(), slot(copy.raft().id()));
         let leader = cluster.members.iter().position(Member::leads);
         let sent = &cluster.links[leader.unwrap_or(0)][node].sent;
-        let first = sent.len().saturating_sub(self.rng.usize(1..=MOST_PACKETS));
+        let first = sent.len().saturating_sub(self.rng.usize(1..=MAX_PACKETS));
         let mut heard = Vec::from(&sent[first..]);
         // The votes for its original would make it a second leader.
         heard.retain(|packet| {

@@ -16,7 +16,7 @@ use super::older_disks::OlderDisks;
 const MOVES: usize = 120;
 
 /// Limit of the deliveries after one move. A planted bug can make two nodes talk forever.
-const MOST_DELIVERIES: usize = 500;
+const MAX_DELIVERIES: usize = 500;
 
 /// Number of packets that count as the recent ones of a link.
 const RECENT: usize = 16;
@@ -113,7 +113,7 @@ fn draw_config(rng: &mut Rng) -> Config {
     let usual = Config {
         leader_leases,
         election_timeout,
-        least_election_timeout: election_timeout,
+        min_election_timeout: election_timeout,
         ..Config::default()
     };
     if rng.bool() {
@@ -195,7 +195,7 @@ impl Adversary {
 
     /// Delivers or delays packets until none is left, or the next move interrupts.
     fn flow(&mut self) {
-        for _ in 0..MOST_DELIVERIES {
+        for _ in 0..MAX_DELIVERIES {
             if let Some(node) = self.cluster.turning_point.take()
                 && self.rng().f32() < self.ambush
             {
@@ -397,8 +397,8 @@ impl Adversary {
         let Some(link) = rng.choice(&mut links) else {
             return;
         };
-        let most = if rng.bool() { usize::MAX } else { rng.usize(1..5) };
-        let released: Vec<_> = link.waiting.drain(..most.min(link.waiting.len())).collect();
+        let max = if rng.bool() { usize::MAX } else { rng.usize(1..5) };
+        let released: Vec<_> = link.waiting.drain(..max.min(link.waiting.len())).collect();
         for packet in released {
             self.cluster.deliver(packet);
         }

@@ -8,9 +8,9 @@ use raftkv_protocol::{
     AuthCommand, ClusterVersion, Compare, Guard, Keys, LeaseId, Lifetime, Op, Password, Previous, ROOT,
     Relation, SigningKey, Test, Txn,
 };
+use raftkv_store::{AuthState, record_in};
 
 use super::*;
-use crate::store::{AuthState, record_in};
 
 const LEASE: LeaseId = LeaseId(77);
 
@@ -40,7 +40,7 @@ impl Node {
         let directory = in_memory();
         let disk = RealDisk::open(directory.path()).unwrap();
         identity::load_or_create(&disk, &NodeName::from("n1"), OLD_IDENTITY).unwrap();
-        crate::store::make_current(&disk, crate::store::StoreNumber::FIRST).unwrap();
+        raftkv_store::make_current(&disk, raftkv_store::StoreNumber::FIRST).unwrap();
         let bootstrap = Entry {
             payload: old_membership().encode_at(ClusterVersion::HIGHEST),
             ..configuration_at(place(1), &old_membership())
@@ -339,7 +339,7 @@ impl Found {
         let storage = open(directory).expect("a server can start");
         assert_ne!(storage.membership.unwrap().cluster, OLD_CLUSTER);
         let view = storage.store.base.view().unwrap();
-        let rows = crate::store::base::BaseView::range(&view, &[1], Some(&[2]));
+        let rows = raftkv_store::base::BaseView::range(&view, &[1], Some(&[2]));
         let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
         let records = rows.map(|row| {
             let key = row.unwrap().0.slice(1..);

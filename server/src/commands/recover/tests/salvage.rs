@@ -125,7 +125,7 @@ fn a_retry_in_the_log_is_not_applied_again_even_if_its_receipt_is_damaged() {
         let mut node = with_large_values();
         node.put_once(&text(3, 20), ("order", "first"), true);
         node.put("order", "second");
-        // With further receipts, that of the retry is neither in the index of its table nor in a block with records.
+        // With further cached responses, that of the retry is neither in the index of its table nor in a block with records.
         for number in 10..110 {
             node.put_once(&text(number, 150), ("other", "1"), true);
         }
@@ -280,7 +280,7 @@ fn a_directory_without_damage_keeps_its_history() {
 #[cfg(debug_assertions)]
 #[test]
 fn a_salvage_can_be_repeated_after_a_crash_at_any_call_to_the_disk() {
-    use crate::disk::crash;
+    use raftkv_log::disk::crash;
 
     let mut node = with_large_values();
     node.put("c", "later");
@@ -423,7 +423,7 @@ fn after_damage_in_any_file_each_key_is_right_or_listed() {
             }
             let is_open = !found.users.is_enabled() || found.users.user("bob").is_some();
             assert!(!(node.has_users && is_open), "{case}: {:?}", found.users);
-            let most = match (kind, deletes) {
+            let max = match (kind, deletes) {
                 (".raftlog", _) => node.records.len(),
                 _ if seed % 4 == 3 => 0,
                 ("tables/" | "values/" | "0001/v", true) => node.records.len(),
@@ -432,11 +432,11 @@ fn after_damage_in_any_file_each_key_is_right_or_listed() {
                 _ => 0,
             };
             assert!(
-                missing <= most,
+                missing <= max,
                 "{case}: {missing} keys are missing: {:?}",
                 found.lost
             );
-            assert!(most > 0 || found.lost.is_empty(), "{case}: {:?}", found.lost);
+            assert!(max > 0 || found.lost.is_empty(), "{case}: {:?}", found.lost);
             seen.extend(
                 found
                     .lost

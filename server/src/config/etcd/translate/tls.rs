@@ -13,7 +13,7 @@ use crate::config::etcd::{EtcdSettings, InvalidEtcdSetting, checks, urls};
 /// The certificate with which a node connects to others.
 const DIALLING: &str = "peer-client-cert-file peer-client-key-file";
 
-const MOST_YEARS: u64 = 200;
+const MAX_YEARS: u64 = 200;
 
 /// Parts of the names of the cipher suites of TLS 1.2 that raftkv has.
 const CIPHERS: [&str; 2] = ["_GCM_", "_CHACHA20_"];
@@ -56,21 +56,21 @@ impl Translator {
 
     fn tls_versions(&mut self, rest: &mut EtcdSettings) -> Result<()> {
         let suites = self.take("cipher-suites");
-        let least = self.take("tls-min-version");
+        let min = self.take("tls-min-version");
         if let Some(suites) = &suites {
             self.set("tls-cipher-suites", &suites.text, suites);
         }
-        if let Some(version) = &least {
+        if let Some(version) = &min {
             self.set("tls-min-version", version.text.trim_start_matches("TLS"), version);
         }
-        let Some(most) = self
+        let Some(max) = self
             .take("tls-max-version")
             .filter(|version| version.text != "TLS1.3")
         else {
             return Ok(());
         };
-        if most.text != "TLS1.2" || least.is_some_and(|version| version.text == "TLS1.3") {
-            return Err(most.invalid("expected TLS1.2 or TLS1.3, and no less than --tls-min-version"));
+        if max.text != "TLS1.2" || min.is_some_and(|version| version.text == "TLS1.3") {
+            return Err(max.invalid("expected TLS1.2 or TLS1.3, and no less than --tls-min-version"));
         }
         let is_known =
             |name: &str| name.contains("_ECDHE_") && CIPHERS.iter().any(|part| name.contains(part));
@@ -213,7 +213,7 @@ impl Translator {
             certificate: directory.join("cert.pem"),
             key: directory.join("key.pem"),
             hosts: hosts.filter(|host| !host.is_empty()).collect(),
-            lifetime: Duration::from_secs(years.clamp(1, MOST_YEARS) * 365 * 86_400),
+            lifetime: Duration::from_secs(years.clamp(1, MAX_YEARS) * 365 * 86_400),
         };
         self.set(&format!("{prefix}-cert"), files.certificate.display(), switch);
         self.set(&format!("{prefix}-key"), files.key.display(), switch);

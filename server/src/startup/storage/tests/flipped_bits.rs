@@ -5,16 +5,15 @@ use std::fs;
 use std::path::Path;
 
 use bytes::Bytes;
-use raftkv_protocol::Revision;
+use raftkv_node::data_directory::quarantine;
+use raftkv_node::startup::recovery_mark::{self, RecoveryMark, Stage};
+use raftkv_protocol::{KeySpan, Revision};
 use raftkv_raft::{Entry, HardState, Index};
+use raftkv_replica::{Finding, Hashes, Quarantine};
+use raftkv_store::{LazyRecord, StoreNumber, make_current};
 
 use super::*;
 use crate::commands::recover::tests::survivor;
-use crate::data_directory::quarantine;
-use crate::life::recovery_mark::{self, RecoveryMark, Stage};
-use crate::replica::{Finding, Hashes, Quarantine};
-use crate::store::history::KeyRange;
-use crate::store::{LazyRecord, StoreNumber, make_current};
 
 const FLIPS_A_FILE: usize = 30;
 
@@ -48,9 +47,9 @@ fn read_all(directory: &Path) -> Result<Known, String> {
         next = entries.last().map_or(last, |entry: &Entry| entry.id.index).next();
     }
     let view = storage.store.history.view();
-    let flushed = restored.state.ok_or("the base is empty")?.flush_metadata.revision;
+    let flushed = restored.state.ok_or("the base is empty")?.checkpoint.revision;
     let events = view
-        .events(Revision(2), flushed, KeyRange::all())
+        .events(Revision(2), flushed, KeySpan::all())
         .map_err(|error| error.to_string())?;
     let events: Result<Vec<_>, _> = events
         .map(|event| event.map(|event| (event.revision, event.key)))

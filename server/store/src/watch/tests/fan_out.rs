@@ -18,7 +18,7 @@ fn world() -> World {
         small_queue_bytes: 1000,
         ..HubSettings::default()
     });
-    (world.shares, world.most) = (true, 8);
+    (world.shares, world.max) = (true, 8);
     world
 }
 

@@ -112,13 +112,13 @@ fn step(world: &mut World, rng: &mut Rng) {
         _ if rng.u8(0..4) == 0 => {
             world.history.oldest_kept = rng.u64(world.history.oldest_kept..=world.history.head);
         }
-        _ => world.most = [1, 3, 1000][rng.usize(..3)],
+        _ => world.max = [1, 3, 1000][rng.usize(..3)],
     }
 }
 
 /// With enough credit and time, each remaining watch has received everything.
 fn settle(world: &mut World) {
-    world.most = 1000;
+    world.max = 1000;
     let reported = |world: &World| -> usize { world.clients.values().map(|client| client.parts.len()).sum() };
     loop {
         let before = reported(world);

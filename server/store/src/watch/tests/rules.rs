@@ -248,7 +248,7 @@ fn a_snapshot_comes_in_pages_and_then_every_change_of_it() {
     for key in 0..25 {
         world.set(&format!("k{key:02}"), "value");
     }
-    world.most = 10;
+    world.max = 10;
     let at = Revision(world.history.head);
     let id = world.begin(1, request(KeySpan::prefix(b"k")), Start::Snapshot(at));
     world.set("k03", "changed while it was read");
@@ -325,7 +325,7 @@ fn ten_thousand_that_lag_together_cost_one_reading() {
     }
     let head = Revision(world.history.head);
     world.act(|hub, _, _| hub.jump(head));
-    world.most = 100_000;
+    world.max = 100_000;
     let mut windows = 0;
     while world.read() {
         windows += 1;

@@ -9,12 +9,12 @@ use raftkv_protocol::{
 };
 use raftkv_raft::Time;
 
-use crate::store::history::{Event, HistoryError};
-use crate::store::{Lineage, Slot, Stored};
+use crate::history::{Event, HistoryError};
 use crate::watch::{
-    Begin, ConnectionId, Effect, Hub, HubSettings, Output, Page, PageWanted, Records, Start, WatchId, Window,
+    Begin, ConnectionId, Effect, Hub, HubSettings, Output, Page, PageParams, Records, Start, WatchId, Window,
     WindowRead, shared_charge,
 };
+use crate::{Lineage, Slot, Stored};
 
 /// All events by revision.
 #[derive(Debug, Default)]
@@ -125,7 +125,7 @@ impl History {
             .collect()
     }
 
-    pub(super) fn read(&self, window: Window, most: usize) -> WindowRead {
+    pub(super) fn read(&self, window: Window, max: usize) -> WindowRead {
         if window.from.0 < self.oldest_kept {
             let oldest_kept = Revision(self.oldest_kept);
             return WindowRead::Compacted { oldest_kept };
@@ -136,7 +136,7 @@ impl History {
                 continue;
             }
             let last = events.last().map(|event: &Event| event.revision);
-            if events.len() >= most && last.is_some_and(|last| last < event.revision) {
+            if events.len() >= max && last.is_some_and(|last| last < event.revision) {
                 through = last.unwrap();
                 break;
             }
@@ -145,7 +145,7 @@ impl History {
         WindowRead::Events { events, through }
     }
 
-    pub(super) fn page(&self, wanted: &PageWanted, at: u64, most: usize) -> Page {
+    pub(super) fn page(&self, wanted: &PageParams, at: u64, max: usize) -> Page {
         let mut kvs: Vec<KeyValue> = self
             .records
             .keys()
@@ -158,8 +158,8 @@ impl History {
                 })
             })
             .collect();
-        let is_last = kvs.len() <= most;
-        kvs.truncate(most);
+        let is_last = kvs.len() <= max;
+        kvs.truncate(max);
         Page { kvs, is_last }
     }
 }
@@ -202,9 +202,9 @@ pub(super) struct World {
     /// Content of each connection's queue, with its accounted size.
     pub(super) queued: BTreeMap<ConnectionId, u64>,
     pub(super) window: Option<Window>,
-    pub(super) page: Option<PageWanted>,
+    pub(super) page: Option<PageParams>,
     /// Maximum number of events and keys in one read.
-    pub(super) most: usize,
+    pub(super) max: usize,
     /// The connections share their parts.
     pub(super) shares: bool,
 }
@@ -219,7 +219,7 @@ impl World {
             queued: BTreeMap::new(),
             window: None,
             page: None,
-            most: 1000,
+            max: 1000,
             shares: false,
         }
     }
@@ -293,7 +293,7 @@ impl World {
         let mut did = false;
         if let Some(window) = self.window.take() {
             did = true;
-            let read = self.history.read(window, self.most);
+            let read = self.history.read(window, self.max);
             let done = self.hub.window_read(self.now, read, &self.history, &mut out);
             done.expect("nothing fails here");
         }
@@ -303,7 +303,7 @@ impl World {
                 Start::Snapshot(at) => at.0,
                 Start::From(_) => panic!("a page for a watch without snapshot"),
             };
-            let page = self.history.page(&wanted, at, self.most);
+            let page = self.history.page(&wanted, at, self.max);
             self.hub.page_read(self.now, wanted.watch, page, &mut out);
         }
         self.carry_out(out);
@@ -378,7 +378,7 @@ impl World {
                 if part.kind == PartKind::SnapshotEnd {
                     assert_eq!(part.through, at);
                     let reported = client.snapshot.take().expect("it was not whole");
-                    let wanted = PageWanted {
+                    let wanted = PageParams {
                         watch: id,
                         span: client.request.span.clone(),
                         after: None,

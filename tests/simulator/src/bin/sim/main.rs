@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use raftkv_simulator::simulation::{Profile, Scenario, mutants};
+use raftkv_simulator::{Profile, Scenario, mutants};
 
 /// Simulates whole clusters in one thread. A seed reproduces every failure.
 #[derive(Parser)]

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 
-use raftkv_simulator::simulation::reproducers::{self, Reproducer, Row};
-use raftkv_simulator::simulation::{in_parallel, mutants, run_seed, thread_cpu_seconds};
+use raftkv_simulator::reproducers::{self, Reproducer, Row};
+use raftkv_simulator::{in_parallel, mutants, run_seed, thread_cpu_seconds};
 
 use crate::Arguments;
 
@@ -76,10 +76,10 @@ pub(crate) fn hunt(arguments: &Arguments) -> Result<bool, String> {
     {
         return Err(format!("no planted bug has {part:?} in its name"));
     }
-    let most_seconds = arguments.seconds.unwrap_or(BLIND_SECONDS).into();
+    let max_seconds = arguments.seconds.unwrap_or(BLIND_SECONDS).into();
     let (results, hunts) = channel();
     in_parallel(names.into_iter(), arguments.jobs, ToString::to_string, |name| {
-        let hunt = mutants::hunt(name, arguments.first_seed, most_seconds);
+        let hunt = mutants::hunt(name, arguments.first_seed, max_seconds);
         let is_fault = hunt
             .find
             .is_some_and(|(seed, _)| run_seed(seed, None).broken().is_some());

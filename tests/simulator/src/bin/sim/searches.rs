@@ -4,16 +4,14 @@ use std::io::{BufWriter, IsTerminal, Write};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raftkv_simulator::simulation::sweep::{self, Sample};
-use raftkv_simulator::simulation::{
-    Found, Options, Outcome, Profile, Scenario, marks, run, search_until, shrink,
-};
+use raftkv_simulator::sweep::{self, Sample};
+use raftkv_simulator::{Found, Options, Outcome, Profile, Scenario, marks, run, search_until, shrink};
 
 use crate::Arguments;
 
 /// `--marks` runs at least this number of seeds, and then more until every mark is reached.
-const LEAST_SEEDS: u64 = 2_500;
-const MOST_SEEDS: u64 = 40_000;
+const MIN_SEEDS: u64 = 2_500;
+const MAX_SEEDS: u64 = 40_000;
 
 fn options(arguments: &Arguments) -> Options {
     let output = || Box::new(BufWriter::new(std::io::stdout())) as Box<dyn Write>;
@@ -80,8 +78,8 @@ pub(crate) fn search_seeds(seeds: Range<u64>, arguments: &Arguments) -> Result<b
 pub(crate) fn check_marks(arguments: &Arguments) -> bool {
     let is_over = arguments.timer();
     let is_enough =
-        |found: &Found| is_over() || found.runs >= LEAST_SEEDS && marks::missing(&found.marks).is_empty();
-    let found = search(0..MOST_SEEDS, &Profile::default(), arguments, &is_enough);
+        |found: &Found| is_over() || found.runs >= MIN_SEEDS && marks::missing(&found.marks).is_empty();
+    let found = search(0..MAX_SEEDS, &Profile::default(), arguments, &is_enough);
     for (mark, runs) in &found.marks {
         println!("{runs:>7} runs  {mark}");
     }

@@ -2,19 +2,18 @@
 
 use std::time::Duration;
 
-use raftkv_core::client::ClientKey;
-use raftkv_core::cold_files::FilesChecked;
-use raftkv_core::internal::{Handled, Input, ReadOptions};
-use raftkv_core::log::LogDamage;
-use raftkv_core::membership::Membership;
-use raftkv_core::replica::{Hop, ReplicaSettings, RetentionConfig, Token};
-use raftkv_core::store::StoreConfig;
-use raftkv_core::store::history::HistoryLimits;
+use raftkv_log::LogDamage;
+use raftkv_log::membership::Membership;
 use raftkv_protocol::{
     Address, ClusterId, Consistency, Introduction, Member, NodeId, NodeName, PeerMessage, Request, Response,
     Urls,
 };
-pub(crate) use raftkv_simulator::simulation::{Cluster, Rot};
+use raftkv_replica::cold_files::FilesChecked;
+use raftkv_replica::{Handled, Hop, Input, ReadOptions, ReplicaSettings, RetentionConfig, Token};
+pub(crate) use raftkv_simulator::{Cluster, Rot};
+use raftkv_store::StoreConfig;
+use raftkv_store::client::ClientKey;
+use raftkv_store::history::HistoryLimits;
 
 use super::{command, get, put};
 
@@ -175,7 +174,7 @@ pub(crate) fn config(number: usize, listed: &[usize]) -> ReplicaSettings {
         http: None,
         peers: Vec::from_iter(listed.iter().map(|number| (name(*number), address(*number)))),
         heard: Vec::new(),
-        formed: None,
+        initialized: None,
     });
     settings.scrub.interval = None;
     settings

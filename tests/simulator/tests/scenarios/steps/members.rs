@@ -1,13 +1,12 @@
-//! Changes of the members, and clusters that have room for them.
+//! Changes of the members, and clusters that have free space for them.
 
 use std::time::Duration;
 
-use raftkv_core::replica::ReplicaSettings;
-use raftkv_protocol::internal::Placement;
 use raftkv_protocol::{
-    Answer, ErrorCode, Force, MemberCommand, NodeName, Promotion, Request, Response, RosterAnswer,
-    RosterChange, RosterRequest,
+    Answer, ErrorCode, Force, MemberCommand, MemberTableAnswer, MemberTableChange, MemberTableRequest,
+    NodeName, Placement, Promotion, Request, Response,
 };
+use raftkv_replica::ReplicaSettings;
 
 use super::{Cluster, address, code, config, is_ready, name};
 
@@ -106,15 +105,15 @@ pub(crate) fn removed_by_force(number: usize) -> Request {
     })
 }
 
-/// Request to change the roster.
-pub(crate) fn request(change: RosterChange) -> Request {
-    Request::Roster(RosterRequest::Change(change).into())
+/// Request to change the member table.
+pub(crate) fn request(change: MemberTableChange) -> Request {
+    Request::MemberTable(MemberTableRequest::Change(change).into())
 }
 
-/// Asks this machine to change the roster, and returns its list or its refusal.
-pub(crate) fn change(cluster: &mut Cluster, machine: usize, change: RosterChange) -> RosterAnswer {
+/// Asks this machine to change the member table, and returns its list or its refusal.
+pub(crate) fn change(cluster: &mut Cluster, machine: usize, change: MemberTableChange) -> MemberTableAnswer {
     match cluster.call(machine, request(change)).outcome {
-        Ok(Answer::Roster(answer)) => *answer,
+        Ok(Answer::MemberTable(answer)) => *answer,
         other => panic!("expected a list or a refusal, got {other:?}"),
     }
 }
@@ -125,7 +124,7 @@ pub(crate) fn place(
     machines: &[usize],
 ) -> Request {
     let names = machines.iter().map(|machine| name(machine + 1)).collect();
-    Request::Roster(RosterRequest::Place(placement(names)).into())
+    Request::MemberTable(MemberTableRequest::Place(placement(names)).into())
 }
 
 /// The further time of a message between the two sites.

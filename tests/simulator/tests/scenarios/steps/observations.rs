@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::{Input, Output};
-use raftkv_core::replica::{LogEvent, WarningKind};
-use raftkv_protocol::internal::Reason;
+use raftkv_protocol::Reason;
 use raftkv_raft::Transition;
+use raftkv_replica::{Input, LogEvent, Output, WarningKind};
 
 use super::Cluster;
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::RemainingFiles;
-use raftkv_core::replica::{DamagedFiles, DataLoss, ReplicaSettings};
+use raftkv_replica::{DamagedFiles, DataLoss, RemainingFiles, ReplicaSettings};
 
 use super::{Cluster, address, config, kill_each, name, start_each, wait_for};
 

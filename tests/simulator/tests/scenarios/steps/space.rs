@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use raftkv_core::internal::Input;
-use raftkv_core::replica::ReplicaSettings;
 use raftkv_protocol::{Command, Keys, Op, Previous, Revision, Txn};
+use raftkv_replica::{Input, ReplicaSettings};
 
 use super::{Cluster, delete, put, roles, tiny, why_not_ready, write_request};
 

@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use raftkv_client::LeaseId;
-use raftkv_protocol::internal::LEASES_PER_PAGE;
+use raftkv_protocol::LEASES_PER_PAGE;
 
 use super::*;
 

@@ -11,7 +11,7 @@ use super::fault::{Applied, Content, Fault, Harm, Sources, Whole};
 use super::scene::{NODES, Scene, wait};
 
 /// Number of repairs, and of rejoins, that a node gets within a day.
-const MOST_REPAIRS: u32 = 3;
+const MAX_REPAIRS: u32 = 3;
 
 /// Number of writes by which a fresh copy becomes older; they usually cause a flush.
 const WRITES_AFTER_A_COPY: u64 = 40;
@@ -97,11 +97,11 @@ impl Round {
 
     /// Chooses nodes that have repairs left. Returns `false` if there are too few.
     pub(super) fn find_victims(&mut self, scene: &Scene<'_>, rng: &mut Rng) -> bool {
-        let most = self.faults.iter().copied().map(cost).max().unwrap_or(0);
+        let max = self.faults.iter().copied().map(cost).max().unwrap_or(0);
         self.victims = NODES.to_vec();
         rng.shuffle(&mut self.victims);
         self.victims
-            .retain(|node| scene.repairs[*node] + most <= MOST_REPAIRS);
+            .retain(|node| scene.repairs[*node] + max <= MAX_REPAIRS);
         self.victims.truncate(self.faults.len());
         self.victims.len() == self.faults.len()
     }

@@ -28,7 +28,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK_EVERY: Duration = Duration::from_millis(30);
 
 /// Number of times that a node may end in one wait.
-const MOST_ENDS: u32 = 3;
+const MAX_ENDS: u32 = 3;
 
 /// What all clusters of a test share.
 pub(super) struct Tools {
@@ -216,7 +216,7 @@ impl<'a> Scene<'a> {
                     let last = output.lines().last().unwrap_or_default();
                     ends[node] += 1;
                     assert!(victims.contains(&node), "an unharmed node ends: {last}");
-                    assert!(ends[node] <= MOST_ENDS, "each start ends: {last}");
+                    assert!(ends[node] <= MAX_ENDS, "each start ends: {last}");
                     self.start_node(node);
                 }
             }

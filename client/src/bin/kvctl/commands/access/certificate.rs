@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use raftkv_protocol::internal::shell_word;
+use raftkv_protocol::shell_word;
 use raftkv_tls::mint::Holder;
 use serde_json::json;
 use tokio_rustls::rustls::pki_types::CertificateDer;

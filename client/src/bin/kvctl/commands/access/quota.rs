@@ -5,8 +5,7 @@ use std::io::{self, IsTerminal};
 use clap::{Args, Subcommand};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use raftkv_client::{Client, LeaseId};
-use raftkv_protocol::internal::{Holding, Occupied};
-use raftkv_protocol::{Command, Owner};
+use raftkv_protocol::{Command, Holding, Occupied, Owner};
 use serde_json::json;
 
 use super::auth::{listing, name};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::Args;
 use raftkv_client::{Client, Error, KeySpan, KeyValue, Lifetime, Range, Revision};
-use raftkv_protocol::internal::{shell_word, whole_prefixes};
+use raftkv_protocol::{shell_word, whole_prefixes};
 use serde_json::json;
 
 use super::archive::confirm_outside_data;

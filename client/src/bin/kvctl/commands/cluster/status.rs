@@ -14,8 +14,7 @@ use raftkv_client::connection::ConnectionError;
 use raftkv_client::{
     Client, ClusterId, Error, ErrorCode, Member, NodeInfo, Repair, RepairStep, RoleName, Status as NodeStatus,
 };
-use raftkv_protocol::internal::Reason;
-use raftkv_protocol::{Address, NodeName, RejectionCode, format_duration};
+use raftkv_protocol::{Address, NodeName, Reason, RejectionCode, format_duration};
 use serde_json::{Value, json};
 
 use crate::commands::cluster::cluster_version;

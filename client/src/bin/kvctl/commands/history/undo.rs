@@ -11,7 +11,7 @@ use clap::{ArgGroup, Args};
 use raftkv_client::{
     Applied, Client, Difference, KeySpan, Lifetime, Revision, Revisions, UndoAction, UndoPage,
 };
-use raftkv_protocol::internal::shell_word;
+use raftkv_protocol::shell_word;
 use serde_json::json;
 
 use super::diff::Compared;

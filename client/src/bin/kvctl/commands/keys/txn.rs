@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use raftkv_client::{KeyValue, OpResult, Revision, Shape, TxnResult};
-use raftkv_protocol::internal::written_revision;
+use raftkv_protocol::written_revision;
 use raftkv_tls::text::without_mark;
 use serde_json::{Map, Value, json};
 

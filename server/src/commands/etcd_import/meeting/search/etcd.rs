@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use raftkv_etcd_data::LogPosition;
 
-/// Members have the ids 1 to `MOST`.
-pub(super) const MOST: u64 = 6;
+/// Members have the ids 1 to `MAX`.
+pub(super) const MAX: u64 = 6;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Request {
@@ -169,7 +169,7 @@ impl Etcd {
 
     fn propose(&mut self, id: u64, random: &mut Rng) {
         let leader = &self.members[&id];
-        let (members, subject) = (members_after(&leader.log), random.u64(1..=MOST));
+        let (members, subject) = (members_after(&leader.log), random.u64(1..=MAX));
         let has_started = |id: &u64| has(leader.committed(), Request::Publish(*id));
         let pending = &leader.log[leader.commit..];
         let may_change = !self.has_fixed_members

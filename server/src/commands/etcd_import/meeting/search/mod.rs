@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use fastrand::Rng;
 
 use super::{Ballot, Meeting, SILENCE, Step, View};
-use etcd::{Etcd, MOST, Request, has, members_after, voters_after};
+use etcd::{Etcd, MAX, Request, has, members_after, voters_after};
 use node::{Process, Reply};
 
 const SEEDS: u64 = 2000;
@@ -74,14 +74,14 @@ struct World {
 impl World {
     fn new(seed: u64) -> World {
         let mut random = Rng::with_seed(seed);
-        let mut ids: Vec<u64> = (1..=MOST).collect();
+        let mut ids: Vec<u64> = (1..=MAX).collect();
         random.shuffle(&mut ids);
         let founders = &ids[..random.choice([1, 2, 3, 3, 3, 4, 5]).unwrap()];
         let mut etcd = Etcd::new(founders);
         etcd.damaged = (random.u8(..4) == 0).then_some(ids[0]);
         etcd.has_fixed_members = random.u8(..3) == 0;
         etcd.raises_alarms = random.bool();
-        let machines = (1..=MOST).map(|id| (id, Machine::default())).collect();
+        let machines = (1..=MAX).map(|id| (id, Machine::default())).collect();
         let mut world = World {
             loss: random.choice([0, 0, 10, 30]).unwrap(),
             has_wrong_settings: random.u8(..4) == 0,
@@ -94,7 +94,7 @@ impl World {
         };
         // A restored cluster has no past.
         for _ in 0..world.random.choice([0, 0, 40, 100, 200]).unwrap() {
-            let id = world.random.u64(1..=MOST);
+            let id = world.random.u64(1..=MAX);
             match world.random.u8(..12) {
                 0 => world.stop_etcd(id),
                 1..=3 => world.start_etcd(id),
@@ -165,14 +165,14 @@ impl World {
     /// and meet for a while.
     fn give_up_everywhere(&mut self, id: u64) -> Result<(), Violation> {
         let lost = self.machines[&id].ballot.vote.map_or(id, |vote| vote.member);
-        let others = || (1..=MOST).filter(|id| *id != lost);
+        let others = || (1..=MAX).filter(|id| *id != lost);
         for id in others() {
             self.machine(id).lost = vec![lost];
             if !matches!(self.machines[&id].phase, Phase::Etcd) {
                 self.start(id);
             }
         }
-        (0..self.random.u64(..6 * MOST)).try_for_each(|_| others().try_for_each(|id| self.advance(id)))
+        (0..self.random.u64(..6 * MAX)).try_for_each(|_| others().try_for_each(|id| self.advance(id)))
     }
 
     fn reply_to(&mut self, asking: u64, id: u64) -> Reply {
@@ -272,7 +272,7 @@ impl World {
                 20..=27 if !is_stopped => self.start(id),
                 28 => self.crash(id),
                 29..=31 => {
-                    let id = self.random.u64(1..=MOST);
+                    let id = self.random.u64(1..=MAX);
                     self.start_etcd(id);
                 }
                 32 if self.random.bool() => {
@@ -283,7 +283,7 @@ impl World {
                 33 if self.has_wrong_settings => self.give_up_everywhere(id)?,
                 34..=38 if self.has_wrong_settings => {
                     self.crash(id);
-                    self.machine(id).lost = (1..=MOST).filter(|_| self.random.u8(..4) == 0).collect();
+                    self.machine(id).lost = (1..=MAX).filter(|_| self.random.u8(..4) == 0).collect();
                 }
                 41..=54 => {
                     self.side = self
@@ -296,7 +296,7 @@ impl World {
             }
         }
         // If etcd can still commit, it now does.
-        (1..=MOST).for_each(|id| self.start_etcd(id));
+        (1..=MAX).for_each(|id| self.start_etcd(id));
         (0..30).try_for_each(|_| self.step_etcd())
     }
 
@@ -306,11 +306,11 @@ impl World {
             has(&self.etcd.acknowledged, Request::Publish(id))
                 || !matches!(self.machines[&id].phase, Phase::Etcd)
         };
-        let lost: Vec<u64> = (1..=MOST)
+        let lost: Vec<u64> = (1..=MAX)
             .filter(|id| self.machines[id].is_gone && was_used(*id))
             .collect();
         (self.loss, self.side) = (0, 0);
-        for id in 1..=MOST {
+        for id in 1..=MAX {
             self.stop_etcd(id);
             self.machine(id).lost.clone_from(&lost);
             self.crash(id);
@@ -318,10 +318,10 @@ impl World {
         if !self.sources.is_empty() {
             return Ok(());
         }
-        (1..=MOST).for_each(|id| self.start(id));
+        (1..=MAX).for_each(|id| self.start(id));
         let is_due = self.is_due();
-        let mut order: Vec<u64> = (1..=MOST).collect();
-        for _ in 0..14 * MOST {
+        let mut order: Vec<u64> = (1..=MAX).collect();
+        for _ in 0..14 * MAX {
             self.random.shuffle(&mut order);
             order.iter().try_for_each(|id| self.advance(*id))?;
         }
@@ -346,7 +346,7 @@ impl World {
         let is_fit = |id: &u64| {
             is_present(id) && self.etcd.damaged != Some(*id) && voters_after(&files[id].log).contains(id)
         };
-        let Some(best) = (1..=MOST)
+        let Some(best) = (1..=MAX)
             .rev()
             .filter(is_fit)
             .max_by_key(|id| files[id].position())
@@ -375,7 +375,7 @@ impl World {
         };
         let is_damage_known = |id: u64| {
             let equals =
-                (1..=MOST).filter(|other| is_present(other) && files[other].position() == own.position());
+                (1..=MAX).filter(|other| is_present(other) && files[other].position() == own.position());
             !is_present(&id)
                 || files[&id].position() < own.position()
                 || has(&own.log, Request::MarkCorrupt(id))

@@ -2,8 +2,7 @@
 
 use clap::Args;
 use raftkv_client::{AuthError, AuthFailure, Client, Error, ErrorCode, RuleSource};
-use raftkv_protocol::ROOT;
-use raftkv_protocol::internal::BACKUP_ROLE;
+use raftkv_protocol::{BACKUP_ROLE, ROOT};
 
 use super::user::grant;
 use crate::connection::Options;

@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand};
 use raftkv_client::{Auth, AuthError, AuthFailure, UserInfo};
-use raftkv_protocol::ROOT;
-use raftkv_protocol::internal::BACKUP_ROLE;
+use raftkv_protocol::{BACKUP_ROLE, ROOT};
 use serde_json::json;
 
 use super::format::{changed, listing, name, names};

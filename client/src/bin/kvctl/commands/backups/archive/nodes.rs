@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftkv_archive::{Cluster, ClusterError};
 use raftkv_client::{Backup, Client, Error};
+use raftkv_protocol::OwnedPage;
 use raftkv_protocol::archive::{ChangesRequest, Source};
-use raftkv_protocol::internal::OwnedPage;
 
 use crate::commands::backups::backup;
 use crate::connection::Options;

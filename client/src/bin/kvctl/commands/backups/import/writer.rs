@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftkv_client::{Branch, Check, Client, Error, OpResult, Operation, Revisions, Transaction};
-use raftkv_protocol::internal::written_revision;
+use raftkv_protocol::written_revision;
 
 use super::Import;
 use super::error::refused;

@@ -3,16 +3,15 @@
 use std::path::PathBuf;
 
 use raftkv_client::Revision;
-use raftkv_protocol::internal::shell_word;
+use raftkv_protocol::shell_word;
 use serde_json::{Map, json};
 
 use super::SyncArguments;
 use super::plan::{Plan, Step};
 use crate::outcome::{CommandError, counted};
-use crate::output::advice;
 use crate::output::escape::escaped;
 use crate::output::report::Report;
-use crate::output::{self, Format, values};
+use crate::output::{self, Format, advice, values};
 
 impl SyncArguments {
     /// The command that writes what the dry run at this revision has shown.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use raftkv_client::command_line::{is_about_a_stranger, parse_duration};
 use raftkv_client::{Client, Error, ErrorCode, Force, Member, MemberCommand, NodeName, Promotion};
-use raftkv_protocol::internal::Placement;
+use raftkv_protocol::Placement;
 use thiserror::Error;
 use tokio::time::{Instant, sleep};
 

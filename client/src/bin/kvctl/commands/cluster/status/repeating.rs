@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use raftkv_client::{Member, RoleName};
-use raftkv_protocol::internal::Reason;
+use raftkv_protocol::Reason;
 use tokio::time::{Instant, sleep};
 
 use super::{NodeStatus, Survey, is_of_another};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftkv_client::{NodeName, Status};
-use raftkv_protocol::internal::Sites;
+use raftkv_protocol::Sites;
 
 use super::Found;
 
