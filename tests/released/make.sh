@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes an archive of this folder with the programs of a released version: a data directory that a `kill -9` left, a backup,
 # an export, and the answers of that version. The test `released` opens them with the current programs and compares the
-# answers. The script needs version 0.5 or later, and `etcd` and `age-keygen` on the PATH. The archive of 0.4 has no quotas
+# answers. The script needs version 0.8 or later, and `etcd` and `age-keygen` on the PATH. The archive of 0.4 has no quotas
 # or continuous backup, that of 0.3 also no rate limit or encrypted backup, that of 0.2 also no value files, users or
 # directory of etcd, and that of 0.1 also neither an export nor authors.
 #
@@ -15,7 +15,7 @@ cd "$work"
 
 # The changes of kvctl have the author `operator`, and those over HTTP the author `app`.
 for name in operator app; do
-    "$bin/kvctl" token create "$name" >"$name.token" 2>/dev/null
+    "$bin/kvctl" token for-access-file "$name" >"$name.token" 2>/dev/null
     { echo "$name admin" && tail -n 1 "$name.token"; } >>access
 done
 

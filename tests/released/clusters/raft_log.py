@@ -1,6 +1,6 @@
 """Reads the Raft log of a data directory, to show what a recording contains.
 
-server/log/src/log/format.rs describes the segments, and server/log/src/membership/mod.rs the configuration entries.
+server/log/src/format.rs describes the segments, and server/log/src/membership/mod.rs the configuration entries.
 """
 
 import io

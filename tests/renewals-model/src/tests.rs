@@ -154,7 +154,7 @@ fn the_checker_finds_each_bug() {
 #[test]
 fn each_planted_bug_of_these_rules_has_a_switch_or_a_reason() {
     // The list of the server has the name of a bug on one line, and its description with the rule on the next.
-    let list = include_str!("../../../server/replica/src/replica/planted.rs");
+    let list = include_str!("../../../server/replica/src/planted.rs");
     let planted = Vec::from_iter(
         list.lines()
             .zip(list.lines().skip(1))
