@@ -22,7 +22,9 @@ impl SharedState {
         let contact = self.raft.leader_contact(now);
         let start = &mut self.participation.start_without_leader;
         start.take_if(|start| contact.is_some_and(|ago| ago < now.since(*start)));
-        let may_have_forgotten = start.is_some() && self.raft.last().index > Index::FIRST;
+        // The first election of a new cluster has no earlier term to avoid.
+        let is_new = self.raft.last().index == Index::FIRST && !self.promises.has_earlier_process;
+        let may_have_forgotten = start.is_some() && !is_new;
         planted!("forgotten_terms_used_again" => let may_have_forgotten = false);
         let now_us = self.clock.own_wall_us(now).filter(|_| may_have_forgotten);
         self.raft

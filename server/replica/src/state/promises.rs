@@ -74,7 +74,7 @@ pub(crate) struct Promise {
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
     forgotten: Forgotten,
-    has_earlier_process: bool,
+    pub(super) has_earlier_process: bool,
     /// The first entry of this node as a leader.
     pub(crate) noop: Option<EntryId>,
     noted: BTreeMap<LeaseId, Promise>,

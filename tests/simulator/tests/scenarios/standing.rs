@@ -285,6 +285,29 @@ fn r109_older_copies_use_no_term_of_the_lost_writes() {
 }
 
 #[test]
+fn r109_copies_from_before_the_first_election_use_no_term_of_the_lost_writes() {
+    let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), 4);
+    cluster.loses = Some(|message| matches!(message, PeerMessage::Raft(_)));
+    start_with_clocks(&mut cluster, &[0, 1, 2]);
+    cluster.run_until("all have a log", |cluster| {
+        (0..3).all(|machine| cluster.is_initialized(machine))
+    });
+    let copies = [1, 2].map(|machine| (machine, cluster.files(machine)));
+    cluster.loses = None;
+    wait_for(&mut cluster, 0..3);
+    write(&mut cluster, 0, "lost");
+    let term = |cluster: &Cluster| cluster.node(1).raft().unwrap().term();
+    let lost_term = term(&cluster);
+    (0..3).for_each(|machine| cluster.kill(machine));
+    for (machine, files) in copies {
+        cluster.put_files(machine, files);
+    }
+    start_with_clocks(&mut cluster, &[1, 2]);
+    wait_for(&mut cluster, 1..3);
+    assert!(term(&cluster) > lost_term);
+}
+
+#[test]
 fn r109_no_snapshot_replaces_the_lost_writes() {
     for notice in FIRST_NOTICES {
         let mut cluster = Cluster::new((1..=5).map(tiny).collect(), 4);
