@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import socket
 import subprocess
 import threading
@@ -123,8 +124,15 @@ class Cluster:
         except OSError:
             return {}
 
+    def is_ready(self, node: str) -> bool:
+        try:
+            self.http(node, "/readyz")
+        except OSError:
+            return False
+        return True
+
     def wait_until_ready(self, *nodes: str) -> None:
-        wait_until(f"{nodes} to be ready", lambda: all(self.status(node).get("ready") for node in nodes))
+        wait_until(f"{nodes} to be ready", lambda: all(map(self.is_ready, nodes)))
 
     def make_leader(self, leader: str) -> None:
         """Waits until all running nodes are ready and follow this one. `kvctl` calls it from then on."""
@@ -135,7 +143,7 @@ class Cluster:
         wait_until("the leader", lambda: all(self.status(node).get("leader") == leader for node in self.processes))
 
     def fail_at(self, marker: bytes, cut_off: Sequence[str]) -> None:
-        """Kills the nodes `cut_off` just before a message with `marker` reaches any node.
+        """Kills the nodes `cut_off` just before a message with the pattern `marker` reaches any node.
 
         From then on, only such messages pass. So the other nodes store an entry, but the leader never learns of that.
         """
@@ -153,7 +161,7 @@ class Cluster:
 
     def passes(self, chunk: bytes) -> bool:
         with self.lock:
-            if self.marker is None or self.marker not in chunk:
+            if self.marker is None or not re.search(self.marker, chunk):
                 return not self.has_failed
             if not self.has_failed:
                 self.has_failed = True

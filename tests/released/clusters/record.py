@@ -15,6 +15,7 @@ Each state is checked against the logs of the killed nodes. If an election inter
 
 import argparse
 import json
+import re
 import shutil
 import subprocess
 import tempfile
@@ -181,7 +182,9 @@ class Recording:
         self.note_records()
         self.wait_until_replicated()
         cluster_id = cluster.log("n1").configuration.cluster_id
-        cluster.fail_at(configuration_header(self.version + 1) + cluster_id, cut_off=["n2", "n3"])
+        # At version 2 an announcement begins with the same bytes, so the pattern goes on with the epoch and the three members.
+        beginning = re.escape(configuration_header(self.version + 1) + cluster_id)
+        cluster.fail_at(beginning + rb"[\x80-\xff]*[\x00-\x7f]\x03\x02n1", cut_off=["n2", "n3"])
         cluster.begin("cluster-version", "raise")
         wait_until("the raise in the log", lambda: cluster.log("n1").configuration.cluster_version > self.version)
         cluster.crash()
@@ -201,7 +204,7 @@ class Recording:
         self.fill()
         self.note_records()
         cluster_id = cluster.log("n1").configuration.cluster_id
-        cluster.fail_at(configuration_header(self.version) + cluster_id, cut_off=["n3"])
+        cluster.fail_at(re.escape(configuration_header(self.version) + cluster_id), cut_off=["n3"])
         cluster.begin("member", "promote", "n3")
         wait_until("the joint configuration", lambda: all(cluster.log(it).configuration.is_joint for it in NODES[:2]))
         cluster.crash()

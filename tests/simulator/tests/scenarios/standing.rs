@@ -286,7 +286,7 @@ fn r109_older_copies_use_no_term_of_the_lost_writes() {
 
 #[test]
 fn r109_copies_from_before_the_first_election_use_no_term_of_the_lost_writes() {
-    let mut cluster = Cluster::new((1..=3).map(|number| config(number, &[1, 2, 3])).collect(), 4);
+    let mut cluster = Cluster::new(super::steps::usual(), 4);
     cluster.loses = Some(|message| matches!(message, PeerMessage::Raft(_)));
     start_with_clocks(&mut cluster, &[0, 1, 2]);
     cluster.run_until("all have a log", |cluster| {
