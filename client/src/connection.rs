@@ -467,17 +467,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_before_0_8_is_refused_at_the_first_attempt() {
+    async fn a_server_before_0_8_is_passed_over_and_named() {
         let server = FakeServer::start(|_| Vec::new()).await;
         // It lacks one of the features of 0.8.0.
         server.set_features(BASE_FEATURES & (BASE_FEATURES - 1));
-        let error = client_of(&[&server]).get("key").await.unwrap_err();
-        assert_eq!(error.code(), Some(ErrorCode::BadRequest));
+        let error = client_of(&[&server]).status().await.unwrap_err();
         assert!(error.to_string().contains("0.7 or older"), "{error}");
-        assert_eq!(server.seen().requests, 0);
 
-        server.set_features(BASE_FEATURES);
-        client_of(&[&server]).status().await.unwrap();
+        let newer = FakeServer::start(|_| Vec::new()).await;
+        newer.set_features(BASE_FEATURES);
+        client_of(&[&server, &newer]).status().await.unwrap();
+        assert_eq!(server.seen().requests, 0);
     }
 
     #[tokio::test]

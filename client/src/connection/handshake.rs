@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 
 use bytes::BytesMut;
 use raftkv_protocol::{
-    Address, ClusterId, ConnectionContext, ErrorCode, Failure, FrameDecoder, HANDSHAKE_BYTES, HandshakeReply,
-    Hello, MAX_PAGE_BYTES, Speaker, decode_handshake_reply, encode_hello_line,
+    Address, ClusterId, ConnectionContext, FrameDecoder, HANDSHAKE_BYTES, HandshakeReply, Hello,
+    MAX_PAGE_BYTES, Speaker, decode_handshake_reply, encode_hello_line,
 };
 use raftkv_tls::token::Token;
 use raftkv_tls::{ClientTls, Stream};
@@ -99,9 +99,7 @@ pub(super) async fn handshake(
     match decode_handshake_reply(&body) {
         Ok(HandshakeReply::Welcome(welcome)) => {
             if let Err(rejection) = welcome.check_release() {
-                let failure =
-                    Failure::new(ErrorCode::BadRequest, format!("{address}: {}", rejection.message));
-                return Err(ConnectionError::refused(address, failure));
+                return Err(ConnectionError::Rejected { address, rejection });
             }
             // A page of a range may be larger than any request.
             let largest = welcome.limits.request_bytes.max(MAX_PAGE_BYTES as usize);

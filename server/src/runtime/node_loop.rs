@@ -215,6 +215,7 @@ impl NodeLoop {
         self.publish_watch_start();
         self.answered_at = self.clock.now();
         self.note_applied(now);
+        self.note_cluster_version();
         self.slow_log.note_batch((now, self.answered_at), &self.node);
         for output in outputs.drain(..) {
             self.carry_out(output)?;

@@ -62,7 +62,8 @@ fn each_stage_of_a_write_names_functions_and_planted_bugs_that_exist() {
 
 #[test]
 fn an_outdated_page_is_noticed() {
-    let page = "\n## Commit\n[`Log::syn`](../../server/log/src/append.rs), [`sync`](gone.rs), planted\nbug `X10`.";
+    let page =
+        "\n## Commit\n[`Log::syn`](../../server/log/src/append.rs), [`sync`](gone.rs), planted\nbug `X10`.";
     let found = problems(page);
     let expected = [
         "no function syn in ../../server/log/src/append.rs",

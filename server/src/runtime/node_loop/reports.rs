@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use raftkv_protocol::{PeerMessage, RaftBody};
+use raftkv_protocol::{ClusterVersion, PeerMessage, RaftBody};
 use raftkv_raft::{Index, Time};
 use raftkv_replica::{Input, LogEvent, Restart, Warning};
 use raftkv_store::Store;
@@ -34,6 +34,8 @@ pub(super) struct Reports {
     has_known_leader: std::cell::Cell<bool>,
     /// The last applied entry after the previous batch.
     applied: Option<Index>,
+    /// The cluster version after the previous batch.
+    version: Option<ClusterVersion>,
     next_look: Time,
     next_progress: Time,
     /// Received size of the current snapshot in bytes.
@@ -207,6 +209,17 @@ impl NodeLoop {
         let has_applied = std::mem::replace(&mut self.reports.applied, applied) != applied;
         self.event_counts.slow_applies +=
             u64::from(has_applied && self.answered_at.since(began) > SLOW_APPLY);
+    }
+
+    /// Logs a raise of the cluster version, which an old cluster makes without being asked.
+    pub(super) fn note_cluster_version(&mut self) {
+        let filled = self.node.store().filter(|store| store.applied().is_some());
+        let version = filled.map(Store::cluster_version);
+        if let Some((from, to)) = std::mem::replace(&mut self.reports.version, version).zip(version)
+            && from < to
+        {
+            info!(from = from.0, to = to.0, "the cluster version has been raised");
+        }
     }
 
     /// Counts a sent part of a snapshot.

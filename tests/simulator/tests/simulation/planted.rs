@@ -19,7 +19,13 @@ fn reproduce(line: &str, fields: &str) -> Result<String, String> {
 #[test]
 fn each_planted_bug_has_a_description_and_a_reproducer() {
     let server = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../server");
-    let planted = BTreeSet::from_iter(raftkv_raft::simulation::names_in_sources(&server, "mutant").unwrap());
+    let names =
+        |name| raftkv_raft::simulation::names_in_sources(&server.join(name).join("src"), "mutant").unwrap();
+    let planted = BTreeSet::from_iter(
+        ["raft", "log", "store", "replica", "node"]
+            .into_iter()
+            .flat_map(names),
+    );
     let described = BTreeSet::from_iter(mutants::known().map(str::to_owned));
     let reproduced = BTreeSet::from_iter(rows().iter().map(|row| row.bug.to_owned()));
     for listed in [described, reproduced] {

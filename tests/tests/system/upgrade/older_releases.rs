@@ -99,6 +99,12 @@ fn nodes_of_0_7_are_refused_with_advice_that_works() {
     (0..NODES).for_each(|node| cluster.stop(node));
     cluster.start_all();
     assert_upgraded(&cluster, &records);
+    assert!(
+        cluster
+            .node(1)
+            .output()
+            .contains("the cluster version has been raised")
+    );
 }
 
 #[test]

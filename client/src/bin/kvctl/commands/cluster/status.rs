@@ -62,6 +62,20 @@ impl Found {
     fn repairs(&self) -> &[Repair] {
         self.info.as_ref().map_or(&[], |info| &info.repairs)
     }
+
+    /// Returns whether the node runs, but has a release that this program does not talk to.
+    fn is_incompatible(&self) -> bool {
+        let rejected = self.outcome.as_ref().err().and_then(rejection);
+        rejected == Some(RejectionCode::UnsupportedVersion)
+    }
+
+    /// The word in place of the role, for a node without a status.
+    fn absence(&self) -> &'static str {
+        match self.is_incompatible() {
+            true => "incompatible",
+            false => "unreachable",
+        }
+    }
 }
 
 impl Status {
@@ -223,7 +237,7 @@ impl Survey {
     }
 }
 
-/// Returns the refusal of this client's credentials, if no node has accepted them. Waiting would not help.
+/// Returns the refusal of this client's credentials or release, if no node has accepted them. Waiting would not help.
 fn refusal(found: &[Found]) -> Option<Error> {
     if found.iter().any(|node| node.outcome.is_ok()) {
         return None;
@@ -232,6 +246,7 @@ fn refusal(found: &[Found]) -> Option<Error> {
         Err(Error::Rejected(failure)) if failure.code == ErrorCode::PermissionDenied => {
             Some(Error::Rejected(failure.clone()))
         }
+        Err(error) if node.is_incompatible() => Some(error.clone()),
         _ => None,
     })
 }
@@ -269,11 +284,17 @@ async fn ask(options: &Options, addresses: &[String], limit: Duration) -> Result
 
 /// Returns whether a node may have refused a login because it does not know the users.
 fn is_undecided_login(error: &Error) -> bool {
-    match error {
-        Error::Unreachable(cause) => {
-            matches!(&**cause, ConnectionError::Rejected { rejection, .. } if rejection.code == RejectionCode::ShuttingDown)
-        }
-        other => matches!(other, Error::NoLeader(_)),
+    rejection(error) == Some(RejectionCode::ShuttingDown) || matches!(error, Error::NoLeader(_))
+}
+
+/// Returns why the handshake with a node has failed, if that is the error.
+fn rejection(error: &Error) -> Option<RejectionCode> {
+    let Error::Unreachable(cause) = error else {
+        return None;
+    };
+    match &**cause {
+        ConnectionError::Rejected { rejection, .. } => Some(rejection.code),
+        _ => None,
     }
 }
 
@@ -412,7 +433,8 @@ fn why(error: &Error) -> String {
 }
 
 /// Reports whether no node knows a leader, and a voter answers that misses a majority. Nodes that answer name their own
-/// trouble, such as a full disk, and the line of a new, restored, suspended or fenced node has better advice than a recovery.
+/// trouble, such as a full disk, and the line of a new, restored, suspended, fenced or incompatible node has better advice
+/// than a recovery.
 fn lacks_majority(nodes: &[Found]) -> bool {
     let answered = || nodes.iter().filter_map(|node| node.outcome.as_ref().ok());
     let misses_majority = |status: &NodeStatus| {
@@ -422,6 +444,7 @@ fn lacks_majority(nodes: &[Found]) -> bool {
     };
     answered().any(|status| status.role != RoleName::Learner && !is_fenced(status) && misses_majority(status))
         && answered().all(|status| status.leader.is_none())
+        && !nodes.iter().any(Found::is_incompatible)
 }
 
 fn name_at<'a>(members: &'a BTreeMap<String, Member>, address: &str) -> Option<&'a str> {
@@ -450,7 +473,7 @@ fn text(nodes: &[Found], cluster: Option<ClusterId>, is_narrow: bool) -> String 
             ],
             Err(error) => {
                 let name = node.member.as_deref().unwrap_or("-").to_owned();
-                vec![name, "unreachable".to_owned(), node.address.clone(), why(error)]
+                vec![name, node.absence().to_owned(), node.address.clone(), why(error)]
             }
         })
         .collect();
@@ -496,7 +519,7 @@ fn table(nodes: &[Found], cluster: Option<ClusterId>) -> Vec<u8> {
             ],
             Err(error) => {
                 let name = node.member.as_deref().unwrap_or("-");
-                let mut row = vec![name, "unreachable", &node.address, "-", "-", "-", "-"];
+                let mut row = vec![name, node.absence(), &node.address, "-", "-", "-", "-"];
                 let error = why(error);
                 row.push(&error);
                 row.into_iter().map(str::to_owned).collect()
@@ -657,6 +680,26 @@ mod tests {
             [1, 2, 3].map(|answers| lacks_majority(&nodes[..answers])),
             [true, false, false]
         );
+    }
+
+    #[test]
+    fn a_node_of_an_old_release_is_named_and_is_no_reason_for_a_recovery() {
+        let rejection = raftkv_protocol::Rejection {
+            code: RejectionCode::UnsupportedVersion,
+            message: "upgrade it".to_owned(),
+        };
+        let address = Address::from("b");
+        let old = Found {
+            outcome: Err(Error::Unreachable(
+                ConnectionError::Rejected { address, rejection }.into(),
+            )),
+            ..without_leader("b")
+        };
+        let nodes = [without_leader("a"), old];
+        assert!(!lacks_majority(&nodes));
+        assert!(text(&nodes, None, true).contains("incompatible"));
+        assert!(refusal(&nodes).is_none());
+        assert!(refusal(&nodes[1..]).is_some_and(|error| error.to_string().contains("upgrade it")));
     }
 
     #[test]
