@@ -471,7 +471,8 @@ mod tests {
         let server = FakeServer::start(|_| Vec::new()).await;
         // It lacks one of the features of 0.8.0.
         server.set_features(BASE_FEATURES & (BASE_FEATURES - 1));
-        let error = client_of(&[&server]).status().await.unwrap_err();
+        let opened = Connection::open(server.address().clone(), None, PATIENCE).await;
+        let error = opened.unwrap_err();
         assert!(error.to_string().contains("0.7 or older"), "{error}");
 
         let newer = FakeServer::start(|_| Vec::new()).await;
