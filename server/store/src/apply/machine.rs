@@ -341,12 +341,12 @@ impl Store {
 
     /// Returns whether events must be taken before `entry` is applied. All events of a block have one log
     /// time, which historical reads by age use. After a restart one batch can contain the entries of several
-    /// hours.
+    /// hours. A raise of the cluster version can precede the new leader's record of the wall-clock time, so it ends them too.
     #[must_use]
     pub fn ends_events_before(&self, entry: &Entry) -> bool {
         self.events_since_us.is_some_and(|since_us| {
             let is_far = entry.stamp.log_time_us > since_us.saturating_add(EVENTS_SPAN_US);
-            is_far || WallTime::recorded_by(entry).is_some()
+            is_far || entry.kind == EntryKind::Configuration || WallTime::recorded_by(entry).is_some()
         })
     }
 
