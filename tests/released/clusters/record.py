@@ -182,7 +182,8 @@ class Recording:
         self.note_records()
         self.wait_until_replicated()
         cluster_id = cluster.log("n1").configuration.cluster_id
-        # At version 2 an announcement begins with the same bytes, so the pattern goes on with the epoch and the three members.
+        # At version 2 an announcement begins with the same bytes, so the pattern goes on with the epoch and
+        # the three members.
         beginning = re.escape(configuration_header(self.version + 1) + cluster_id)
         cluster.fail_at(beginning + rb"[\x80-\xff]*[\x00-\x7f]\x03\x02n1", cut_off=["n2", "n3"])
         cluster.begin("cluster-version", "raise")
