@@ -1,6 +1,7 @@
 //! Decision after an attempt: whether the request is done or is repeated.
 //!
 //! A write without a sequence number is repeated only if the last attempt is known not to have been applied.
+//! One with a sequence number keeps it, and its session (R76).
 //! A read changes nothing, so it can always be repeated; it is not repeated if the server violated the
 //! protocol, because it would do so again.
 

@@ -325,7 +325,7 @@ fn leap<D: Disk>(checkpoint: &mut Checkpoint, history: &History<D>, leap: u64) -
 
 /// Membership of the new cluster: this node alone. All identities of the old cluster, including this node's
 /// former one, are marked as removed. A backup may be restored under a new name; the node announces its
-/// address when it starts.
+/// address when it starts. Its identities are new, so that old members cannot join it (R65).
 fn alone(old: &Membership, name: &NodeName, successor: Successor) -> Option<Membership> {
     let namesake = old.everyone().find(|member| member.name == *name);
     let member = namesake.or_else(|| old.everyone().next())?;

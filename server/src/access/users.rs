@@ -93,7 +93,7 @@ impl Users {
         self.are_required.load(Ordering::Acquire)
     }
 
-    /// Publishes the state of the node. Only new users wake the subscribers.
+    /// Publishes the state of the node. Only new users wake the subscribers, which then check their streams (R80).
     pub(crate) fn publish(&self, node: &Replica, now: Time) {
         if let Some(store) = node.store() {
             self.publish_leases(store);

@@ -1,7 +1,7 @@
 //! The sender of a request, for shares of budgets, limits and logs.
 
+use core::net::IpAddr;
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use raftkv_protocol::Sender;
