@@ -133,12 +133,12 @@ fn an_upward_import_is_reported_however_it_is_written() {
     assert_eq!(
         reports(
             "tables/leases.rs",
-            "use raftkv_store::{\n    Key as Name,\n    Store,\n};"
+            "use crate::{\n    Key as Name,\n    Store,\n};"
         ),
         ["tables/leases.rs:3: `tables` must not import `apply`: Store"]
     );
     for (file, line) in [
-        ("tables/leases.rs", "use raftkv_store::apply::machine::Store;"),
+        ("tables/leases.rs", "use crate::apply::machine::Store;"),
         ("tables/leases.rs", "use super::super::reads::state::State;"),
         ("tables/leases.rs", "impl super::super::Store {}"),
         (
@@ -147,26 +147,20 @@ fn an_upward_import_is_reported_however_it_is_written() {
         ),
         ("tables/mod.rs", "use super::history::KeyRange;"),
         ("rules.rs", "fn of(store: &super::Store) {}"),
-        ("records/key.rs", "use raftkv_store::*;"),
-        ("records/key.rs", "use raftkv_store;"),
-        ("records/key.rs", "use raftkv_store::{self as root, base};"),
+        ("records/key.rs", "use crate::*;"),
+        ("records/key.rs", "use crate;"),
+        ("records/key.rs", "use crate::{self as root, base};"),
         ("new.rs", ""),
     ] {
         assert_eq!(reports(file, line).len(), 1, "{file}: {line}");
     }
     for (file, line) in [
-        (
-            "apply/txn/view.rs",
-            "use raftkv_store::{Store, reads::state::State};",
-        ),
+        ("apply/txn/view.rs", "use crate::{Store, reads::state::State};"),
         ("tables/auth/guards.rs", "use super::super::leases::Leases;"),
         ("tables/mod.rs", "use super::Key;\nuse leases::Leases;"),
-        ("tables/leases.rs", "pub(in raftkv_store) fn get() {}"),
-        (
-            "tables/leases.rs",
-            "use raftkv_log::disk::Disk; // raftkv_store::Store",
-        ),
-        ("tables/leases.rs", "mod tests {\n    use raftkv_store::Store;"),
+        ("tables/leases.rs", "pub(in crate) fn get() {}"),
+        ("tables/leases.rs", "use raftkv_log::disk::Disk; // crate::Store"),
+        ("tables/leases.rs", "mod tests {\n    use crate::Store;"),
     ] {
         assert_eq!(reports(file, line), Vec::<String>::new());
     }

@@ -147,12 +147,12 @@ impl ForcedTransfer {
 
     /// Returns whether the disks that `successor` needs for its election work now. Begins a probe to find that out.
     pub(super) fn can_win(&mut self, shared: &mut SharedState, now: Time, successor: raft::NodeId) -> bool {
-        let is_stored = |forced_transfer: &Self, shared: &SharedState, index| {
+        let holds = |forced_transfer: &Self, shared: &SharedState, index| {
             forced_transfer.is_stored(shared, now, successor, index)
         };
-        planted!("successor_judged_by_past_writes" => return is_stored(self, shared, shared.raft.persisted_index().next()));
+        planted!("successor_judged_by_past_writes" => return holds(self, shared, shared.raft.persisted_index().next()));
         if let Some((probe, at)) = self.probe.filter(|(probe, _)| probe.term == shared.raft.term()) {
-            if !is_stored(self, shared, probe.index) {
+            if !holds(self, shared, probe.index) {
                 return false;
             }
             if now.since(at) < shared.config.raft.election_timeout {
@@ -161,7 +161,7 @@ impl ForcedTransfer {
         }
         self.probe = propose_probe(shared, now).map(|probe| (probe, now));
         // A log that takes no entry although the others have all waits for this node's disk. No lease can be renewed.
-        self.probe.is_none() && is_stored(self, shared, shared.raft.last().index)
+        self.probe.is_none() && holds(self, shared, shared.raft.last().index)
     }
 }
 
@@ -234,11 +234,10 @@ impl Peers {
             longest: Duration::from_millis(longest_ms.into()),
         };
         let (node, configuration) = (raft::NodeId(identity), shared.raft.configuration());
-        self.forced_transfer.waits.insert(node, waits);
-        self.forced_transfer
-            .waits
-            .retain(|node, _| configuration.is_member(*node));
-        planted!("waits_of_learners_ignored" => self.forced_transfer.waits.retain(|node, _| configuration.is_voter(*node)));
+        let reported = &mut self.forced_transfer.waits;
+        reported.insert(node, waits);
+        reported.retain(|node, _| configuration.is_member(*node));
+        planted!("waits_of_learners_ignored" => reported.retain(|node, _| configuration.is_voter(*node)));
         // A lagging node may not know yet that its leader votes.
         // No reply causes another one, even if two nodes take each other for the leader.
         if is_stuck

@@ -33,7 +33,7 @@ impl RunningNode {
             self.shared.clock.follow(&write, now);
             self.flushes.note_written();
             self.commit_writes.note_written(&write);
-            planted!("commit_stored_ahead_of_its_entries" => let write = planted::with_commit(write, &self.shared.raft));
+            planted!("commit_stored_ahead_of_its_entries" => let write = planted::commits(write, &self.shared.raft));
             planted!("write_loses_its_last_entry" => let write = planted::without_last_entry(write));
             planted!("write_loses_its_first_entry" => let write = planted::without_first_entry(write));
             planted!("write_truncates_at_the_commit" => let write = planted::truncating(write));
@@ -72,8 +72,8 @@ impl RunningNode {
         planted!("candidate_overstates_its_log" => let envelope = planted::with_present_term(envelope));
         planted!("refusal_sent_as_a_vote" => let envelope = planted::granting(envelope));
         planted!("heartbeat_of_the_next_term" => let envelope = planted::in_next_term(envelope));
-        planted!("heartbeat_commits_beyond_the_match" => let envelope = planted::own_commit(envelope, &self.shared.raft));
-        planted!("append_commits_its_own_entries" => let envelope = planted::committing_all(envelope, &self.shared.raft));
+        planted!("heartbeat_commits_beyond_the_match" => let envelope = planted::overshot(envelope, &self.shared.raft));
+        planted!("append_commits_its_own_entries" => let envelope = planted::commit_all(envelope, &self.shared.raft));
         if let Some(address) = self.shared.address_of(envelope.to) {
             let message = translate::to_wire(self.shared.members.current().cluster, envelope);
             out.push(Output::Send {

@@ -418,7 +418,7 @@ impl Writes {
         if batch.is_empty() {
             return;
         }
-        planted!("later_leaders_drop_writes" if shared.raft.term().0 > 2 => return planted::drop_all(shared, batch, out));
+        planted!("later_leaders_drop_writes" if shared.raft.term().0 > 2 => return planted::lose(shared, batch, out));
         let stamp = shared.stamp(now);
         let mut proposals = proposals::of_writes(&batch, stamp);
         let authors = proposals::of_authors(&batch, stamp);

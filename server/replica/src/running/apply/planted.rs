@@ -2,7 +2,7 @@
 
 use raftkv_raft::{Envelope, Message, Raft, Write};
 
-pub(super) fn with_commit(mut write: Write, raft: &Raft) -> Write {
+pub(super) fn commits(mut write: Write, raft: &Raft) -> Write {
     write.hard_state.commit = raft.commit();
     write
 }
@@ -49,14 +49,14 @@ pub(super) fn in_next_term(mut envelope: Envelope) -> Envelope {
     envelope
 }
 
-pub(super) fn own_commit(mut envelope: Envelope, raft: &Raft) -> Envelope {
+pub(super) fn overshot(mut envelope: Envelope, raft: &Raft) -> Envelope {
     if let Message::Heartbeat { commit, .. } = &mut envelope.message {
         *commit = Some(raft.commit());
     }
     envelope
 }
 
-pub(super) fn committing_all(mut envelope: Envelope, raft: &Raft) -> Envelope {
+pub(super) fn commit_all(mut envelope: Envelope, raft: &Raft) -> Envelope {
     if let Message::Append { commit, .. } = &mut envelope.message {
         *commit = raft.last().index;
     }

@@ -15,7 +15,7 @@ pub(super) fn answer_at_once(shared: &SharedState, batch: &mut Vec<WaitingWrite>
 }
 
 /// Answers writes with an unknown outcome, without proposing them.
-pub(super) fn drop_all(shared: &SharedState, batch: Vec<WaitingWrite>, out: &mut Outbox) {
+pub(super) fn lose(shared: &SharedState, batch: Vec<WaitingWrite>, out: &mut Outbox) {
     for write in batch {
         out.answer(write.ticket, shared.unknown("it was dropped"));
     }
