@@ -288,7 +288,7 @@ fn child(test: &str, directory: &Path) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command
         .args([
-            &format!("store::base::lsm::tests::{test}"),
+            &format!("base::lsm::tests::{test}"),
             "--exact",
             "--nocapture",
         ])
