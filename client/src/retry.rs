@@ -41,7 +41,7 @@ impl Kind {
             Request::Auth(auth) if auth.is_change() => Kind::Write,
             Request::Auth(auth) if matches!(**auth, AuthRequest::WhoAmI | AuthRequest::Top(_)) => Kind::Local,
             Request::Auth(_) => Kind::Read,
-            Request::MemberTable(roster) if roster.is_change() => Kind::Write,
+            Request::MemberTable(member_table) if member_table.is_change() => Kind::Write,
             Request::Get { consistency, .. } if consistency.is_local() => Kind::Local,
             Request::Get { .. } => Kind::Read,
             Request::Range(range) if range.consistency.is_local() => Kind::Local,

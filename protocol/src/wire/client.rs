@@ -238,8 +238,8 @@ pub fn encode_request(out: &mut BytesMut, id: RequestId, timeout_ms: u32, reques
             encoded = postcard::to_allocvec(auth).expect("plain data always encodes");
             (RequestKind::Auth, &encoded)
         }
-        Request::MemberTable(roster) => {
-            encoded = postcard::to_allocvec(roster).expect("plain data always encodes");
+        Request::MemberTable(member_table) => {
+            encoded = postcard::to_allocvec(member_table).expect("plain data always encodes");
             (RequestKind::MemberTable, &encoded)
         }
         Request::Member(command) => {

@@ -268,7 +268,7 @@ pub fn begin_anew_at<B: Base, D: Disk>(
     let latest = checkpoint.configurations.last().ok_or(RecoveryError::Nothing)?;
     let version = cluster_version_in(&latest.payload);
     let payload = latest.payload.clone();
-    let (latest, roster) = Membership::decode_with_member_table(&payload)?;
+    let (latest, member_table) = Membership::decode_with_member_table(&payload)?;
     let (membership, payload) = if latest.cluster == successor.cluster {
         (latest, payload)
     } else {
@@ -276,17 +276,17 @@ pub fn begin_anew_at<B: Base, D: Disk>(
         let gap = gap::after(&checkpoint, moment, successor.cluster);
         leap(&mut checkpoint, history, gap)?;
         planted!("test_restore_supersedes" => let moment = Moment { succession: Succession::Superseding, ..moment });
-        let roster = match moment.succession {
+        let member_table = match moment.succession {
             Succession::Independent => MemberTable::default(),
-            Succession::Superseding => roster.for_successor(latest.cluster),
+            Succession::Superseding => member_table.for_successor(latest.cluster),
         };
         let payload = match version {
             ClusterVersion::V1 => membership.encode(),
-            later => membership.encode_with(&roster, later),
+            later => membership.encode_with(&member_table, later),
         };
         (membership, payload)
     };
-    let (_, roster) = Membership::decode_with_member_table(&payload)?;
+    let (_, member_table) = Membership::decode_with_member_table(&payload)?;
     log::discard(disk)?;
     identity::replace(disk, name, membership.members[0].identity)?;
     let starts_after = checkpoint.applied;
@@ -310,7 +310,7 @@ pub fn begin_anew_at<B: Base, D: Disk>(
         base: starts_after,
         names_from,
     };
-    let superseded = roster.superseded().first().copied();
+    let superseded = member_table.superseded().first().copied();
     Ok(NewCluster { begun, superseded })
 }
 

@@ -70,7 +70,7 @@ impl Grants {
         }
         match &request {
             Request::Status | Request::NodeInfo | Request::WatchControl(_) => {}
-            Request::MemberTable(roster) if !roster.is_change() => {}
+            Request::MemberTable(member_table) if !member_table.is_change() => {}
             Request::Get { key, .. } => self.check(Right::Read, &Keys::One(key))?,
             Request::Range(range) => self.check(Right::Read, &keys_of(&range.span))?,
             Request::History(history) => match &history.subject {

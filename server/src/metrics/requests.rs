@@ -56,7 +56,7 @@ impl RequestKind {
             Request::Watch(_) | Request::WatchControl(_) => RequestKind::Watch,
             Request::Lease(_) | Request::LeaseKeys { .. } => RequestKind::Lease,
             Request::Member(_) | Request::RaiseClusterVersion => RequestKind::Member,
-            Request::MemberTable(roster) if roster.is_change() => RequestKind::Member,
+            Request::MemberTable(member_table) if member_table.is_change() => RequestKind::Member,
             Request::Backup(_) => RequestKind::Backup,
             Request::Auth(_)
             | Request::Status

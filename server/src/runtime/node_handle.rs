@@ -410,7 +410,7 @@ impl Effect {
     fn of(request: &Request) -> Option<Effect> {
         match request {
             Request::Write(command) if !command.only_reads() => Some(Effect::Keys),
-            Request::MemberTable(roster) if roster.is_change() => Some(Effect::Members),
+            Request::MemberTable(member_table) if member_table.is_change() => Some(Effect::Members),
             Request::Member(_) => Some(Effect::Members),
             Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => Some(Effect::Status),
             _ => None,

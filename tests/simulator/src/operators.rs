@@ -28,7 +28,7 @@ pub struct OperatorPlan {
     pub moves_per_minute: u64,
     /// Requests by public id per minute; 0: none.
     #[serde(default)]
-    pub roster_calls_per_minute: u64,
+    pub member_table_calls_per_minute: u64,
     /// Preferences and switches of the voters per minute; 0: none.
     #[serde(default)]
     pub placements_per_minute: u64,
@@ -206,7 +206,7 @@ pub(super) fn draw_operators(plan: &mut Plan, profile: &Profile) {
     }
     let rng = &mut stream(plan.seed, Stream::MemberTable, u64::MAX);
     if operators.changes_per_minute > 0 && rng.bool() {
-        operators.roster_calls_per_minute = rate(rng, 100, 1_000);
+        operators.member_table_calls_per_minute = rate(rng, 100, 1_000);
     }
     if rng.u32(..3) == 0 {
         operators.placements_per_minute = rate(rng, 10, 300);
@@ -261,7 +261,7 @@ fn draw_member_table_calls(plan: &Plan) -> Vec<Step> {
             _ => MemberTableCall::Edit { draw: rng.u32(..) },
         })
     };
-    repeat(plan, plan.operators.roster_calls_per_minute, rng, &call)
+    repeat(plan, plan.operators.member_table_calls_per_minute, rng, &call)
 }
 
 fn draw_placements(plan: &Plan) -> Vec<Step> {

@@ -311,20 +311,20 @@ impl MemberTable {
     }
 
     pub(super) fn decode(bytes: &[u8]) -> postcard::Result<MemberTable> {
-        let (mut roster, mut rest): (MemberTable, _) = postcard::take_from_bytes(bytes)?;
+        let (mut member_table, mut rest): (MemberTable, _) = postcard::take_from_bytes(bytes)?;
         if !rest.is_empty() {
-            (roster.replacements, rest) = postcard::take_from_bytes(rest)?;
+            (member_table.replacements, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            (roster.preference, rest) = postcard::take_from_bytes(rest)?;
+            (member_table.preference, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            (roster.decisions, rest) = postcard::take_from_bytes(rest)?;
+            (member_table.decisions, rest) = postcard::take_from_bytes(rest)?;
         }
         if !rest.is_empty() {
-            roster.left = postcard::from_bytes(rest)?;
+            member_table.left = postcard::from_bytes(rest)?;
         }
-        Ok(roster)
+        Ok(member_table)
     }
 }
 
@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_roster_follows_the_members_and_its_bytes_never_change() {
+    fn the_member_table_follows_the_members_and_its_bytes_never_change() {
         let members = Membership::of(ClusterId(7), Vec::new());
         let plain = members.encode_at(ClusterVersion::V2);
         assert_eq!(
@@ -343,16 +343,16 @@ mod tests {
             plain
         );
 
-        let mut roster = MemberTable::default();
-        roster
+        let mut member_table = MemberTable::default();
+        member_table
             .reservations
             .push(Reservation::new(MemberId(9), vec!["r".into()], Promotion::Asked));
-        roster.describe(
+        member_table.describe(
             NodeId(1),
             MemberId(8),
             Urls::new(vec!["p".into()], vec!["c".into()]),
         );
-        let payload = members.encode_with(&roster, ClusterVersion::V2);
+        let payload = members.encode_with(&member_table, ClusterVersion::V2);
         assert_eq!(
             payload,
             [
@@ -364,7 +364,7 @@ mod tests {
         );
         assert_eq!(
             Membership::decode_with_member_table(&payload),
-            Ok((members, roster))
+            Ok((members, member_table))
         );
         for length in plain.len() + 1..payload.len() {
             assert!(Membership::decode(&payload[..length]).is_err(), "{length} bytes");
@@ -373,25 +373,25 @@ mod tests {
 
     #[test]
     fn the_preference_follows_the_replacements() {
-        let mut roster = MemberTable::default();
-        (roster.preference.names, roster.preference.from_us) = (vec!["n".into()], 5);
-        let bytes = roster.encode_after(Vec::new()).unwrap();
+        let mut member_table = MemberTable::default();
+        (member_table.preference.names, member_table.preference.from_us) = (vec!["n".into()], 5);
+        let bytes = member_table.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\x01\x01n\x05");
-        assert_eq!(MemberTable::decode(&bytes), Ok(roster));
+        assert_eq!(MemberTable::decode(&bytes), Ok(member_table));
     }
 
     #[test]
     fn the_decisions_of_release_0_6_precede_the_former_addresses() {
-        let mut roster = MemberTable::default();
-        roster.decisions.padding.0.insert("a".into(), 4);
-        roster.decisions.padding.1.insert(ClusterId(6), 8);
-        let bytes = roster.encode_after(Vec::new()).unwrap();
+        let mut member_table = MemberTable::default();
+        member_table.decisions.padding.0.insert("a".into(), 4);
+        member_table.decisions.padding.1.insert(ClusterId(6), 8);
+        let bytes = member_table.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\0\0\0\0\0\x01\x01a\x04\x01\x06\x08\0");
-        assert_eq!(MemberTable::decode(&bytes).as_ref(), Ok(&roster));
-        roster.left.push((NodeId(2), "b".into()));
-        let longer = roster.encode_after(Vec::new()).unwrap();
+        assert_eq!(MemberTable::decode(&bytes).as_ref(), Ok(&member_table));
+        member_table.left.push((NodeId(2), "b".into()));
+        let longer = member_table.encode_after(Vec::new()).unwrap();
         assert_eq!(longer, [&bytes[..], b"\x01\x02\x01b"].concat());
-        assert_eq!(MemberTable::decode(&longer).as_ref(), Ok(&roster));
+        assert_eq!(MemberTable::decode(&longer).as_ref(), Ok(&member_table));
     }
 
     #[test]
@@ -405,11 +405,11 @@ mod tests {
         };
         let cluster = |members: &[_]| Membership::of(ClusterId(7), members.iter().map(member).collect());
         let left = |steps: &[&[_]]| {
-            let mut roster = MemberTable::default();
+            let mut member_table = MemberTable::default();
             for step in steps.windows(2) {
-                roster.note_left_addresses(&cluster(step[0]), &cluster(step[1]));
+                member_table.note_left_addresses(&cluster(step[0]), &cluster(step[1]));
             }
-            Vec::from_iter(roster.left.iter().map(|(_, address)| address.to_string())).join(" ")
+            Vec::from_iter(member_table.left.iter().map(|(_, address)| address.to_string())).join(" ")
         };
         let (a, b, c) = ((1, "n1", "a"), (2, "n2", "b"), (3, "n3", "c"));
         assert_eq!(left(&[&[a], &[a], &[a, b], &[a, b, c]]), "");
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn replacements_follow_the_roster_of_release_0_3_and_count_for_a_day() {
+    fn replacements_follow_the_member_table_of_release_0_3_and_count_for_a_day() {
         let old = Member {
             name: "n".into(),
             identity: NodeId(1),
@@ -430,16 +430,22 @@ mod tests {
             http: None,
             voter: true,
         };
-        let mut roster = MemberTable::default();
-        roster.note_replacement(&old, NodeId(2), 5, Initiator::Leader);
-        let bytes = roster.encode_after(Vec::new()).unwrap();
+        let mut member_table = MemberTable::default();
+        member_table.note_replacement(&old, NodeId(2), 5, Initiator::Leader);
+        let bytes = member_table.encode_after(Vec::new()).unwrap();
         assert_eq!(bytes, b"\x00\x01\x02\x01\x00\x00\x01\x01n\x02\x05\x00");
-        assert_eq!(MemberTable::decode(&bytes).as_ref(), Ok(&roster));
+        assert_eq!(MemberTable::decode(&bytes).as_ref(), Ok(&member_table));
         let released: MemberTable = postcard::from_bytes(&bytes).unwrap();
         assert_eq!(released.id_of(NodeId(2)), MemberId(1));
 
-        assert_eq!(roster.automatic_replacements(&old.name, REMEMBERED_US + 4), 1);
-        assert_eq!(roster.automatic_replacements(&old.name, REMEMBERED_US + 5), 0);
-        assert_eq!(roster.successor(&old.name, REMEMBERED_US + 5), None);
+        assert_eq!(
+            member_table.automatic_replacements(&old.name, REMEMBERED_US + 4),
+            1
+        );
+        assert_eq!(
+            member_table.automatic_replacements(&old.name, REMEMBERED_US + 5),
+            0
+        );
+        assert_eq!(member_table.successor(&old.name, REMEMBERED_US + 5), None);
     }
 }

@@ -149,13 +149,16 @@ impl Membership {
     /// # Panics
     /// If this build does not know the version, or if it is 1 and the member table is not empty.
     #[must_use]
-    pub fn encode_with(&self, roster: &MemberTable, version: ClusterVersion) -> Bytes {
+    pub fn encode_with(&self, member_table: &MemberTable, version: ClusterVersion) -> Bytes {
         let members = self.encode_at(version);
-        if roster.is_empty() {
+        if member_table.is_empty() {
             return members;
         }
-        assert!(version > ClusterVersion::V1, "cluster version 1 has no roster");
-        let encoded = roster.encode_after(members.to_vec());
+        assert!(
+            version > ClusterVersion::V1,
+            "cluster version 1 has no member table"
+        );
+        let encoded = member_table.encode_after(members.to_vec());
         encoded.expect("plain data always encodes").into()
     }
 
@@ -174,7 +177,7 @@ impl Membership {
     pub fn decode_with_member_table(
         payload: &[u8],
     ) -> Result<(Membership, MemberTable), UnreadableMembership> {
-        let mut roster = MemberTable::default();
+        let mut member_table = MemberTable::default();
         let decoded = match payload {
             [VERSIONED, VERSION_2, rest @ ..] => postcard::from_bytes(rest),
             [VERSIONED, VERSION_3, version, rest @ ..] => {
@@ -183,7 +186,7 @@ impl Membership {
                 }
                 postcard::take_from_bytes(rest).and_then(|(membership, rest)| {
                     if !rest.is_empty() {
-                        roster = MemberTable::decode(rest)?;
+                        member_table = MemberTable::decode(rest)?;
                     }
                     Ok(membership)
                 })
@@ -197,7 +200,7 @@ impl Membership {
             }),
         };
         let membership = decoded.map_err(|error| UnreadableMembership(error.to_string()))?;
-        Ok((membership, roster))
+        Ok((membership, member_table))
     }
 
     /// Configuration for the raft core.

@@ -24,7 +24,7 @@ impl<'a, B: Base, D: Disk> Loader<'a, B, D> {
     pub fn new(
         files: StateFiles<'a, B, D>,
         membership: &Membership,
-        roster: &MemberTable,
+        member_table: &MemberTable,
     ) -> Loader<'a, B, D> {
         let version = ClusterVersion::HIGHEST;
         Loader {
@@ -32,7 +32,7 @@ impl<'a, B: Base, D: Disk> Loader<'a, B, D> {
             files,
             configuration: StoredConfiguration {
                 id: place(1, 1),
-                payload: membership.encode_with(roster, version),
+                payload: membership.encode_with(member_table, version),
             },
             index: 1,
         }

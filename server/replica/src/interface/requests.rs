@@ -69,7 +69,7 @@ impl Replica {
                 info.details.history_seconds = self.history_seconds(now);
                 Answer::NodeInfo(info)
             }
-            Request::MemberTable(roster) if !roster.is_change() => {
+            Request::MemberTable(member_table) if !member_table.is_change() => {
                 Answer::MemberTable(Ok(self.member_list()).into())
             }
             Request::Scrub(ScrubCommand::Status) => return Some(self.running()?.scrub_status(now)),

@@ -198,7 +198,7 @@ impl Peers {
                 if shared.config.may_repair
                     && shared
                         .members
-                        .roster()
+                        .member_table()
                         .successor(name, shared.log_time_now_us(now))
                         == Some(learner) =>
             {

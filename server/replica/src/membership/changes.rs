@@ -376,12 +376,17 @@ impl Peers {
             MemberCommand::Replace { name, .. } => self.candidate(shared, now, name),
             _ => None,
         };
-        let roster = successor.map_or_else(
-            || shared.members.roster().clone(),
+        let member_table = successor.map_or_else(
+            || shared.members.member_table().clone(),
             |theirs| member_table_with_successor(shared, now, theirs, Initiator::Operator),
         );
         let version = shared.members.version();
-        match self.propose_with_member_table(shared, now, (&step.membership, &roster, version), step.checks) {
+        match self.propose_with_member_table(
+            shared,
+            now,
+            (&step.membership, &member_table, version),
+            step.checks,
+        ) {
             Ok(()) => {
                 mark("change of members proposed");
                 change.stage = Stage::Proposed(step.subject);

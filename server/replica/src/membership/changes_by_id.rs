@@ -44,15 +44,15 @@ impl Peers {
             return Look::Waits;
         }
         let current = shared.members.current().clone();
-        let (members, roster, checks) = match self.member_table_step(shared, change) {
-            Ok(Step::Members(next)) => (*next, shared.members.roster().clone(), ChangeChecks::All),
+        let (members, member_table, checks) = match self.member_table_step(shared, change) {
+            Ok(Step::Members(next)) => (*next, shared.members.member_table().clone(), ChangeChecks::All),
             Ok(Step::MemberTable(next)) => (current, next, ChangeChecks::SameMembers),
             Ok(Step::HandOver) => return self.leave_by_handing_over(shared, now),
             Err(error) => return Look::Declined(error),
         };
         let version = shared.members.version();
 
-        match self.propose_with_member_table(shared, now, (&members, &roster, version), checks) {
+        match self.propose_with_member_table(shared, now, (&members, &member_table, version), checks) {
             Ok(()) => {
                 pending.stage = Stage::ProposedById;
                 Look::Waits
@@ -77,32 +77,34 @@ impl Peers {
         shared: &SharedState,
         change: &MemberTableChange,
     ) -> Result<Step, MemberTableError> {
-        let (current, roster) = (shared.members.current(), shared.members.roster());
+        let (current, member_table) = (shared.members.current(), shared.members.member_table());
         match change {
             MemberTableChange::Reserve(reservation) => {
-                with_reservation(current, roster, reservation).map(Step::MemberTable)
+                with_reservation(current, member_table, reservation).map(Step::MemberTable)
             }
             MemberTableChange::Update { id, peer_urls } => {
-                with_urls(current, roster, *id, peer_urls).map(Step::MemberTable)
+                with_urls(current, member_table, *id, peer_urls).map(Step::MemberTable)
             }
-            MemberTableChange::Promote(id) => match (roster.member(current, *id), roster.reservation(*id)) {
-                (Some(member), _) if member.voter => Err(MemberTableError::NotLearner),
-                (Some(member), _) if self.holds_the_log(shared, member.identity) => {
-                    Ok(Step::Members(current.with_promoted(member.identity).into()))
+            MemberTableChange::Promote(id) => {
+                match (member_table.member(current, *id), member_table.reservation(*id)) {
+                    (Some(member), _) if member.voter => Err(MemberTableError::NotLearner),
+                    (Some(member), _) if self.holds_the_log(shared, member.identity) => {
+                        Ok(Step::Members(current.with_promoted(member.identity).into()))
+                    }
+                    (None, Some(reserved)) if reserved.promotion == Promotion::CaughtUp => {
+                        Err(MemberTableError::NotLearner)
+                    }
+                    (Some(_), _) | (None, Some(_)) => Err(MemberTableError::NotCaughtUp),
+                    (None, None) => Err(MemberTableError::NotFound),
                 }
-                (None, Some(reserved)) if reserved.promotion == Promotion::CaughtUp => {
-                    Err(MemberTableError::NotLearner)
-                }
-                (Some(_), _) | (None, Some(_)) => Err(MemberTableError::NotCaughtUp),
-                (None, None) => Err(MemberTableError::NotFound),
-            },
-            MemberTableChange::Remove(id) if roster.reservation(*id).is_some() => {
-                let mut next = roster.clone();
+            }
+            MemberTableChange::Remove(id) if member_table.reservation(*id).is_some() => {
+                let mut next = member_table.clone();
                 next.reservations.retain(|reservation| reservation.id != *id);
                 Ok(Step::MemberTable(next))
             }
             MemberTableChange::Remove(id) => {
-                let subject = roster
+                let subject = member_table
                     .member(current, *id)
                     .ok_or(MemberTableError::NotFound)?
                     .identity;
@@ -119,15 +121,15 @@ impl Peers {
 /// Returns whether a committed configuration shows the result of a proposed change.
 fn is_committed(shared: &SharedState, change: &MemberTableChange) -> bool {
     let commit = shared.raft.commit();
-    let (members, roster) = (
+    let (members, member_table) = (
         shared.members.as_of(commit),
         shared.members.member_table_as_of(commit),
     );
     let peer_urls = |id: MemberId| {
-        let of_member = roster
+        let of_member = member_table
             .member(members, id)
-            .map(|member| roster.urls_of(member.identity).peer);
-        of_member.or_else(|| Some(roster.reservation(id)?.peer_urls.clone()))
+            .map(|member| member_table.urls_of(member.identity).peer);
+        of_member.or_else(|| Some(member_table.reservation(id)?.peer_urls.clone()))
     };
     match change {
         MemberTableChange::Reserve(reservation) => peer_urls(reservation.id).is_some(),
@@ -136,7 +138,10 @@ fn is_committed(shared: &SharedState, change: &MemberTableChange) -> bool {
             peer_urls: wanted,
         } => peer_urls(*id).as_ref() == Some(wanted),
         MemberTableChange::Promote(id) => {
-            members.outgoing.is_none() && roster.member(members, *id).is_some_and(|member| member.voter)
+            members.outgoing.is_none()
+                && member_table
+                    .member(members, *id)
+                    .is_some_and(|member| member.voter)
         }
         MemberTableChange::Remove(id) => peer_urls(*id).is_none(),
     }
@@ -144,29 +149,29 @@ fn is_committed(shared: &SharedState, change: &MemberTableChange) -> bool {
 
 fn with_reservation(
     members: &Membership,
-    roster: &MemberTable,
+    member_table: &MemberTable,
     reservation: &Reservation,
 ) -> Result<MemberTable, MemberTableError> {
     let id = reservation.id;
-    check_urls(members, roster, id, &reservation.peer_urls)?;
-    if id.0 == 0 || roster.member(members, id).is_some() || roster.reservation(id).is_some() {
+    check_urls(members, member_table, id, &reservation.peer_urls)?;
+    if id.0 == 0 || member_table.member(members, id).is_some() || member_table.reservation(id).is_some() {
         return Err(MemberTableError::IdExists);
     }
-    if roster.reservations.len() >= MAX_RESERVATIONS {
+    if member_table.reservations.len() >= MAX_RESERVATIONS {
         return Err(MemberTableError::TooManyReservations);
     }
-    let mut next = roster.clone();
+    let mut next = member_table.clone();
     next.reservations.push(reservation.clone());
     Ok(next)
 }
 
 fn with_urls(
     members: &Membership,
-    roster: &MemberTable,
+    member_table: &MemberTable,
     id: MemberId,
     urls: &[String],
 ) -> Result<MemberTable, MemberTableError> {
-    let mut next = roster.clone();
+    let mut next = member_table.clone();
     if let Some(reservation) = next
         .reservations
         .iter_mut()
@@ -174,15 +179,15 @@ fn with_urls(
     {
         reservation.peer_urls = urls.to_vec();
     } else {
-        let identity = roster
+        let identity = member_table
             .member(members, id)
             .ok_or(MemberTableError::NotFound)?
             .identity;
-        let mut stored = roster.urls_of(identity);
+        let mut stored = member_table.urls_of(identity);
         stored.peer = urls.to_vec();
         next.describe(identity, id, stored);
     }
-    check_urls(members, roster, id, urls)?;
+    check_urls(members, member_table, id, urls)?;
     Ok(next)
 }
 
@@ -190,7 +195,7 @@ fn with_urls(
 /// cannot listen at one address.
 fn check_urls(
     members: &Membership,
-    roster: &MemberTable,
+    member_table: &MemberTable,
     owner: MemberId,
     urls: &[String],
 ) -> Result<(), MemberTableError> {
@@ -202,11 +207,11 @@ fn check_urls(
         addresses.any(|address| urls_contain(urls, &Address::from(address)))
     };
     let uses_one = |member: &Member| {
-        roster.id_of(member.identity) != owner
-            && (urls_contain(urls, &member.address) || overlaps(&roster.urls_of(member.identity).peer))
+        member_table.id_of(member.identity) != owner
+            && (urls_contain(urls, &member.address) || overlaps(&member_table.urls_of(member.identity).peer))
     };
     let reserves_one = |other: &Reservation| other.id != owner && overlaps(&other.peer_urls);
-    match members.everyone().any(uses_one) || roster.reservations.iter().any(reserves_one) {
+    match members.everyone().any(uses_one) || member_table.reservations.iter().any(reserves_one) {
         true => Err(MemberTableError::UrlExists),
         false => Ok(()),
     }

@@ -105,7 +105,12 @@ impl Peers {
         caller: &Announcement,
         out: &mut Outbox,
     ) {
-        if !shared.members.roster().superseded().contains(&caller.cluster) {
+        if !shared
+            .members
+            .member_table()
+            .superseded()
+            .contains(&caller.cluster)
+        {
             return;
         }
         let account = self

@@ -96,7 +96,7 @@ impl Peers {
                 continue;
             }
             // The reservation may have been used or removed since the join request.
-            let reserved = shared.members.roster().reservation_at(&theirs.address);
+            let reserved = shared.members.member_table().reservation_at(&theirs.address);
             let promotion = reserved.map(|reservation| reservation.promotion);
             let is_wanted = match promotion {
                 Some(_) => self.check_address(shared, &theirs, None).is_ok(),

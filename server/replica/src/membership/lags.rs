@@ -78,7 +78,7 @@ impl Peers {
                 whole_at.map(|at| now.since(at).as_micros().div_ceil(1000) as u64),
             ))
         });
-        let preference = &shared.members.roster().preference;
+        let preference = &shared.members.member_table().preference;
         Sites {
             preferred: preference.names.clone(),
             suspended_ms: preference.from_us.saturating_sub(shared.log_time_now_us(now)) / 1000,

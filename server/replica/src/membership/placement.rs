@@ -62,7 +62,10 @@ impl Peers {
         if shared.raft.role() != RoleName::Leader || !self.may_change(shared) {
             return Look::Waits;
         }
-        let (mut members, mut roster) = (shared.members.current().clone(), shared.members.roster().clone());
+        let (mut members, mut member_table) = (
+            shared.members.current().clone(),
+            shared.members.member_table().clone(),
+        );
         let (Placement::Prefer(names) | Placement::Voters(names)) = placement;
         if let Some(unknown) = names.iter().find_map(|name| named(&members, name).err()) {
             return Look::Refused(unknown);
@@ -72,7 +75,7 @@ impl Peers {
         }
         match placement {
             Placement::Prefer(_) => {
-                roster.preference = Preference {
+                member_table.preference = Preference {
                     names: sorted(names),
                     from_us: shared.log_time_now_us(now),
                 };
@@ -102,7 +105,7 @@ impl Peers {
         match self.propose_with_member_table(
             shared,
             now,
-            (&members, &roster, shared.members.version()),
+            (&members, &member_table, shared.members.version()),
             checks,
         ) {
             Ok(()) => {

@@ -70,7 +70,10 @@ impl Peers {
         change: &PendingChange,
         target: raft::NodeId,
     ) -> bool {
-        let (members, preference) = (shared.members.current(), &shared.members.roster().preference);
+        let (members, preference) = (
+            shared.members.current(),
+            &shared.members.member_table().preference,
+        );
         let is_other = |member: &Member| member.voter && !preference.names.contains(&member.name);
         let until_us = shared.log_time_now_us(now) + SUSPENSION.as_micros() as u64;
         // A suspension counts if it has begun about when the request arrived, or later.
@@ -82,13 +85,13 @@ impl Peers {
             return shared.members.is_unchanged_after(shared.raft.commit());
         }
         if self.may_change(shared) {
-            let (members, mut roster) = (members.clone(), shared.members.roster().clone());
-            roster.preference.from_us = until_us;
+            let (members, mut member_table) = (members.clone(), shared.members.member_table().clone());
+            member_table.preference.from_us = until_us;
             // After a refusal the next look repeats it.
             let _ = self.propose_with_member_table(
                 shared,
                 now,
-                (&members, &roster, shared.members.version()),
+                (&members, &member_table, shared.members.version()),
                 ChangeChecks::SameMembers,
             );
         }

@@ -53,7 +53,7 @@ pub(super) struct Offers {
 
 /// Returns whether a member is a voter that the preference names, and that applies at present.
 pub(super) fn is_preferred(shared: &SharedState, now: Time, node: raft::NodeId) -> bool {
-    let preference = &shared.members.roster().preference;
+    let preference = &shared.members.member_table().preference;
     let member = shared.members.current().member(node);
     member.is_some_and(|member| preference.names.contains(&member.name))
         && shared.raft.configuration().voters.contains(&node)
@@ -67,7 +67,7 @@ fn name_of(shared: &SharedState, node: raft::NodeId) -> Option<NodeName> {
 impl Offers {
     /// Follows the leaders.
     fn count_setbacks(&mut self, shared: &SharedState, now: Time, leader: raft::NodeId) {
-        let from_us = shared.members.roster().preference.from_us;
+        let from_us = shared.members.member_table().preference.from_us;
         if std::mem::replace(&mut self.from_us, from_us) != from_us {
             (self.chosen, self.setbacks) = (None, Vec::new());
         }
@@ -108,7 +108,7 @@ impl Peers {
         is_ready: bool,
         out: &mut Outbox,
     ) -> bool {
-        if shared.members.roster().preference.names.is_empty() {
+        if shared.members.member_table().preference.names.is_empty() {
             self.offers.able_since = None;
             return false;
         }

@@ -48,8 +48,8 @@ impl Peers {
         membership: &Membership,
         checks: ChangeChecks,
     ) -> Result<(), NotProposed> {
-        let (roster, version) = (shared.members.roster().clone(), shared.members.version());
-        self.propose_with_member_table(shared, now, (membership, &roster, version), checks)
+        let (member_table, version) = (shared.members.member_table().clone(), shared.members.version());
+        self.propose_with_member_table(shared, now, (membership, &member_table, version), checks)
     }
 
     /// Proposes a configuration with a member table, which is adapted to the change of the members.
@@ -57,16 +57,16 @@ impl Peers {
         &mut self,
         shared: &mut SharedState,
         now: Time,
-        (membership, roster, version): (&Membership, &MemberTable, ClusterVersion),
+        (membership, member_table, version): (&Membership, &MemberTable, ClusterVersion),
         checks: ChangeChecks,
     ) -> Result<(), NotProposed> {
         if checks == ChangeChecks::All {
             self.check_quorum(shared, now, &membership.configuration())?;
         }
-        let mut roster = roster.following(shared.members.current(), membership);
+        let mut member_table = member_table.following(shared.members.current(), membership);
         // Version 1 has no member table. A leader can have to leave a joint configuration there, before it raises the version.
         if version > ClusterVersion::V1 {
-            roster.note_left_addresses(shared.members.current(), membership);
+            member_table.note_left_addresses(shared.members.current(), membership);
         }
         assert!(
             version >= shared.members.version(),
@@ -80,7 +80,7 @@ impl Peers {
         let change = ConfigurationChange {
             configuration: membership.configuration(),
             stamp,
-            payload: membership.encode_with(&roster, version),
+            payload: membership.encode_with(&member_table, version),
             checks,
         };
         shared

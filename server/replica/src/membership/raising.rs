@@ -238,13 +238,16 @@ impl Peers {
 
     /// Proposes the present members with a higher version. Returns whether the entry is in the log.
     fn propose_version(&mut self, shared: &mut SharedState, now: Time, version: ClusterVersion) -> bool {
-        let (members, roster) = (shared.members.current().clone(), shared.members.roster().clone());
+        let (members, member_table) = (
+            shared.members.current().clone(),
+            shared.members.member_table().clone(),
+        );
         changes::is_settled(shared)
             && self
                 .propose_with_member_table(
                     shared,
                     now,
-                    (&members, &roster, version),
+                    (&members, &member_table, version),
                     ChangeChecks::SameMembers,
                 )
                 .is_ok()

@@ -90,7 +90,7 @@ impl Restoring {
         for address in shared.config.join.iter().cloned().chain(contacts.cloned()) {
             self.watch(shared, &address);
         }
-        let wait = match shared.members.roster().superseded().is_empty() {
+        let wait = match shared.members.member_table().superseded().is_empty() {
             true => shared.config.bootstrap_wait,
             false => OLD_LEADER_SILENCE,
         };
@@ -215,7 +215,7 @@ impl Peers {
     ) {
         let flag = |address| is_listed(&shared.config.introduction, address).then_some(" of --peers");
         // An independent cluster may be a test beside production, whose nodes must not be touched.
-        let supersedes = !shared.members.roster().superseded().is_empty();
+        let supersedes = !shared.members.member_table().superseded().is_empty();
         let explanation = match obstacle {
             Obstacle::Began((name, _)) => {
                 self.member.restoring.stage = Onset::Superseded;

@@ -45,13 +45,13 @@ impl Peers {
         if self.changes.urls.is_empty() || !self.may_change(shared) {
             return;
         }
-        let mut next = shared.members.roster().clone();
+        let mut next = shared.members.member_table().clone();
         for (identity, reported) in std::mem::take(&mut self.changes.urls) {
             if let Some(urls) = urls_to_store(shared, identity, &reported) {
                 next.describe(identity, next.id_of(identity), urls);
             }
         }
-        if next != *shared.members.roster() {
+        if next != *shared.members.member_table() {
             let (members, version) = (shared.members.current().clone(), shared.members.version());
             // After a refusal the members repeat their reports.
             let _ = self.propose_with_member_table(
@@ -67,7 +67,7 @@ impl Peers {
 /// The URLs of a member after its report; `None`: nothing changes. Peer URLs that an operator has set are kept.
 fn urls_to_store(shared: &SharedState, identity: NodeId, reported: &Urls) -> Option<Urls> {
     let member = shared.members.current().member(raft::NodeId(identity.0))?;
-    let stored = shared.members.roster().urls_of(identity);
+    let stored = shared.members.member_table().urls_of(identity);
     let peer = match stored.peer.is_empty() && urls_contain(&reported.peer, &member.address) {
         true => &reported.peer,
         false => &stored.peer,

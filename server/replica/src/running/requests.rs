@@ -56,7 +56,7 @@ impl RunningNode {
             Request::Member(command) => {
                 self.peers.take_request(now, ticket, Requested::ByName(command));
             }
-            Request::MemberTable(roster) => match *roster {
+            Request::MemberTable(member_table) => match *member_table {
                 MemberTableRequest::Place(placement) => {
                     self.peers.take_request(now, ticket, Requested::Place(placement))
                 }

@@ -249,7 +249,7 @@ fn changes_users(entry: &Entry) -> bool {
 fn condition(request: &Request) -> Option<Condition> {
     match request {
         Request::Status => Some(Condition::Replayed),
-        Request::MemberTable(roster) => (!roster.is_change()).then_some(Condition::Replayed),
+        Request::MemberTable(member_table) => (!member_table.is_change()).then_some(Condition::Replayed),
         Request::Get { consistency, .. } => consistency.is_local().then_some(Condition::UsersKnown),
         Request::Watch(watch) => {
             matches!(watch.start, WatchStart::Revision(_)).then_some(Condition::UsersKnown)

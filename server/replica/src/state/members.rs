@@ -59,7 +59,7 @@ impl Known {
         &self.decoded().0
     }
 
-    fn roster(&self) -> &MemberTable {
+    fn member_table(&self) -> &MemberTable {
         &self.decoded().1
     }
 }
@@ -230,17 +230,17 @@ impl Members {
     }
 
     /// The member table in effect.
-    pub(crate) fn roster(&self) -> &MemberTable {
+    pub(crate) fn member_table(&self) -> &MemberTable {
         let known = self
             .known
             .last()
             .expect("the configuration in effect is never cut");
-        known.roster()
+        known.member_table()
     }
 
     /// The member table in effect as of `index`, or the oldest known one.
     pub(crate) fn member_table_as_of(&self, index: Index) -> &MemberTable {
-        self.known_as_of(index).roster()
+        self.known_as_of(index).member_table()
     }
 
     /// Returns whether no configuration follows `index`.
@@ -254,7 +254,7 @@ impl Members {
     pub(crate) fn id_of(&self, identity: NodeId) -> Option<MemberId> {
         let lists_it = |known: &&Known| known.membership().member(raft::NodeId(identity.0)).is_some();
         let known = self.known.iter().rfind(lists_it)?;
-        Some(known.roster().id_of(identity))
+        Some(known.member_table().id_of(identity))
     }
 
     fn known_as_of(&self, index: Index) -> &Known {

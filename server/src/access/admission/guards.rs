@@ -79,7 +79,7 @@ impl Admitted {
             Request::Member(_) | Request::RaiseClusterVersion | Request::Scrub(ScrubCommand::Start) => {
                 (false, may_be_outdated())
             }
-            Request::MemberTable(roster) => (false, roster.is_change() && may_be_outdated()),
+            Request::MemberTable(member_table) => (false, member_table.is_change() && may_be_outdated()),
             Request::Write(command) => (
                 command.only_reads(),
                 may_be_stranger || (is_unguarded_trim(command) && users.may_lag()),

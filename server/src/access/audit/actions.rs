@@ -59,7 +59,7 @@ impl Action {
         Some(match request {
             Request::Write(command) => of_command(command.encoded())?,
             Request::Member(command) => of_member(command),
-            Request::MemberTable(roster) => match &**roster {
+            Request::MemberTable(member_table) => match &**member_table {
                 MemberTableRequest::Change(change) => of_member_table(change),
                 MemberTableRequest::Place(Placement::Prefer(names)) => {
                     Action::new("prefer leaders").with(list(names.iter().map(ToString::to_string)))

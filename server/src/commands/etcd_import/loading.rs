@@ -107,7 +107,7 @@ impl Source {
         Ok(history)
     }
 
-    /// Also returns a hash of the data. `is_held`: writes wait for the voters whose places the roster reserves.
+    /// Also returns a hash of the data. `is_held`: writes wait for the voters whose places the member table reserves.
     pub(super) fn load_and_hash(
         self,
         new: &NewFiles<'_>,
@@ -120,7 +120,7 @@ impl Source {
     fn load_then<T>(
         mut self,
         new: &NewFiles<'_>,
-        (member, roster): (Member, &MemberTable),
+        (member, member_table): (Member, &MemberTable),
         is_held: bool,
         inspect: impl FnOnce(&Store) -> Result<T, ServerError>,
     ) -> Result<(History<RealDisk>, T), ServerError> {
@@ -134,7 +134,7 @@ impl Source {
             loader: Loader::new(
                 files,
                 &Membership::of(new.successor.cluster, vec![member]),
-                roster,
+                member_table,
             ),
             base: &new.base,
             path: self.path.clone(),

@@ -79,11 +79,11 @@ impl Plan {
     }
 
     /// Keeps the ids and URLs of etcd's members: for this node, and in reservations for the others.
-    pub(super) fn roster(&self, node: &Member) -> MemberTable {
-        let mut roster = MemberTable::default();
+    pub(super) fn member_table(&self, node: &Member) -> MemberTable {
+        let mut member_table = MemberTable::default();
         let own = self.view.own.member;
         let urls = self.view.member(own).map(|own| own.urls.clone());
-        roster.describe(
+        member_table.describe(
             node.identity,
             MemberId(own),
             Urls::new(urls.unwrap_or_default(), Vec::new()),
@@ -93,13 +93,13 @@ impl Plan {
                 true => Promotion::CaughtUp,
                 false => Promotion::Asked,
             };
-            roster.reservations.push(Reservation::new(
+            member_table.reservations.push(Reservation::new(
                 MemberId(member.id),
                 member.urls.clone(),
                 promotion,
             ));
         }
-        roster
+        member_table
     }
 }
 

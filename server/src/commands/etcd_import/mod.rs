@@ -216,9 +216,9 @@ fn load_and_meet(
 ) -> Result<Taken, ServerError> {
     let mut member = new.member();
     member.address = settings.network.own_address().into();
-    let roster = plan.roster(&member);
+    let member_table = plan.member_table(&member);
     if plan.is_alone() {
-        return source.load(new, (member, &roster)).map(Taken::Imported);
+        return source.load(new, (member, &member_table)).map(Taken::Imported);
     }
     let asking = Asking::new(tls, settings.requests.bounds.question_timeout())?;
     // A member that comes late needs no data of its own.
@@ -228,7 +228,7 @@ fn load_and_meet(
     let loaded = source
         .unapplied
         .is_some()
-        .then(|| source.load_and_hash(new, (member, &roster), plan.needs_hold()));
+        .then(|| source.load_and_hash(new, (member, &member_table), plan.needs_hold()));
     let (history, hash) = loaded.transpose()?.unzip();
     let outcome = asking.meet(new, settings.network.listen(), plan.view.clone(), hash)?;
     Ok(match outcome {

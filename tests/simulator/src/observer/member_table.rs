@@ -349,16 +349,22 @@ fn update(id: MemberId, urls: &[String]) -> MemberTableChange {
 
 /// Decodes a configuration entry: the ids of its leaving voters, and its list.
 fn listed(entry: &Entry) -> (BTreeSet<MemberId>, MemberList) {
-    let (members, roster) =
+    let (members, member_table) =
         Membership::decode_with_member_table(&entry.payload).expect("a node has decoded it");
-    let leaving = members.leaving.iter().map(|member| roster.id_of(member.identity));
+    let leaving = members
+        .leaving
+        .iter()
+        .map(|member| member_table.id_of(member.identity));
     let has_no_successor = |id: &MemberId| {
         members
             .members
             .iter()
-            .all(|one| roster.id_of(one.identity) != *id)
+            .all(|one| member_table.id_of(one.identity) != *id)
     };
-    (leaving.filter(has_no_successor).collect(), roster.list(&members))
+    (
+        leaving.filter(has_no_successor).collect(),
+        member_table.list(&members),
+    )
 }
 
 impl Observer {

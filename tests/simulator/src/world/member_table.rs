@@ -124,7 +124,7 @@ impl World {
 
     /// The URLs of a starting node. It has some in runs with requests by public id.
     pub(super) fn urls(&mut self, slot: usize) -> Urls {
-        if self.scenario.plan.operators.roster_calls_per_minute == 0 {
+        if self.scenario.plan.operators.member_table_calls_per_minute == 0 {
             return Urls::default();
         }
         let machine = &self.machines[slot];

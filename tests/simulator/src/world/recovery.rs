@@ -197,11 +197,11 @@ impl World {
         let stored = flushed
             .and_then(|flushed| flushed.bootstrap)
             .ok_or(RecoveryError::Nothing)?;
-        let (_, roster) = Membership::decode_with_member_table(&stored.payload)?;
-        if !supersedes && !roster.superseded().is_empty() {
+        let (_, member_table) = Membership::decode_with_member_table(&stored.payload)?;
+        if !supersedes && !member_table.superseded().is_empty() {
             let what = format!(
                 "supersedes {:?}, against the operator's choice",
-                roster.superseded()
+                member_table.superseded()
             );
             self.observer.violate("I52", Some(slot), what);
         }

@@ -44,7 +44,8 @@ impl Bootstrapped {
     /// Checks an admission to a running cluster: the configuration must list this node, and the bootstrap
     /// entry must be of the same cluster.
     pub(in crate::membership) fn admit(admission: &Admission, ours: &Introduction) -> Option<Bootstrapped> {
-        let (membership, roster) = Membership::decode_with_member_table(&admission.configuration).ok()?;
+        let (membership, member_table) =
+            Membership::decode_with_member_table(&admission.configuration).ok()?;
         let bootstrap = Membership::decode(&admission.bootstrap).ok()?;
         let fits = (admission.to, admission.cluster) == (ours.identity, membership.cluster)
             && is_named(ours, &membership)
@@ -52,7 +53,7 @@ impl Bootstrapped {
         fits.then(|| Bootstrapped {
             membership,
             entry: Bootstrapped::of(bootstrap, Bytes::copy_from_slice(&admission.bootstrap)).entry,
-            admitted_as: Some(roster.id_of(ours.identity)),
+            admitted_as: Some(member_table.id_of(ours.identity)),
         })
     }
 

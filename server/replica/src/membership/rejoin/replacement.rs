@@ -91,17 +91,17 @@ pub(crate) fn member_table_with_successor(
     theirs: &Introduction,
     by: Initiator,
 ) -> MemberTable {
-    let mut roster = shared.members.roster().clone();
+    let mut member_table = shared.members.member_table().clone();
     if let Some(old) = occupant(shared.members.current(), theirs).filter(|_| shared.config.may_repair) {
-        roster.note_replacement(old, theirs.identity, shared.log_time_now_us(now), by);
+        member_table.note_replacement(old, theirs.identity, shared.log_time_now_us(now), by);
     }
-    roster
+    member_table
 }
 
 /// Explains that a member was replaced too often, if that is so.
 fn limit_reached(shared: &SharedState, now: Time, name: &NodeName) -> Option<String> {
-    let roster = shared.members.roster();
-    let count = roster.automatic_replacements(name, shared.log_time_now_us(now));
+    let member_table = shared.members.member_table();
+    let count = member_table.automatic_replacements(name, shared.log_time_now_us(now));
     (count >= MAX_REPLACEMENTS && !mutant("rejoin_without_limit")).then(|| {
         format!(
             "{name} has lost its data again after {count} automatic replacements within 24 hours, so the repair has \
@@ -210,9 +210,14 @@ impl Peers {
             return RejoinVerdict::Waits(reason);
         }
         let members = with_successor(shared.members.current(), old, theirs);
-        let roster = member_table_with_successor(shared, now, theirs, Initiator::Leader);
+        let member_table = member_table_with_successor(shared, now, theirs, Initiator::Leader);
         let version = shared.members.version();
-        match self.propose_with_member_table(shared, now, (&members, &roster, version), ChangeChecks::All) {
+        match self.propose_with_member_table(
+            shared,
+            now,
+            (&members, &member_table, version),
+            ChangeChecks::All,
+        ) {
             Ok(()) => mark("member replaced without an operator"),
             Err(NotProposed::Raft(ChangeError::QuorumNotAlive { voters, alive })) => {
                 return RejoinVerdict::Waits(format!(
@@ -267,7 +272,7 @@ impl Peers {
     pub(crate) fn is_replaced_already(&self, shared: &SharedState, now: Time, name: &NodeName) -> bool {
         let successor = shared
             .members
-            .roster()
+            .member_table()
             .successor(name, shared.log_time_now_us(now));
         let member = successor.and_then(|new| shared.members.current().member(raft::NodeId(new.0)));
         let is_there = |member: &Member| {

@@ -287,11 +287,7 @@ fn a_reader_never_removes_files() {
 fn child(test: &str, directory: &Path) -> Command {
     let mut command = Command::new(env::current_exe().unwrap());
     command
-        .args([
-            &format!("base::lsm::tests::{test}"),
-            "--exact",
-            "--nocapture",
-        ])
+        .args([&format!("base::lsm::tests::{test}"), "--exact", "--nocapture"])
         .env(CHILD_DIRECTORY, directory)
         .stdout(Stdio::null())
         .stderr(Stdio::null());

@@ -85,7 +85,7 @@ impl Peers {
 
     fn state(&self, shared: &SharedState, to: &Address, occasion: Occasion, out: &mut Outbox) {
         let pair = |id: raft::EntryId| (id.term.0, id.index.get());
-        let (members, roster) = (shared.members.current(), shared.members.roster());
+        let (members, member_table) = (shared.members.current(), shared.members.member_table());
         let condition = match shared.participation.fence() {
             Some(fence) => VotingState::Fenced(fence.cause),
             None if shared.mode().votes => VotingState::Votes,
@@ -96,8 +96,8 @@ impl Peers {
             term_start: shared.raft.term_start().map(pair),
             misses: self.member.misses.clone(),
             has_leader: shared.raft.leader().is_some() && shared.mode().votes,
-            decisions: roster.decisions.clone(),
-            addresses: roster.addresses(shared.members.first(), members),
+            decisions: member_table.decisions.clone(),
+            addresses: member_table.addresses(shared.members.first(), members),
             ..Account::new(members.cluster, pair(shared.raft.last()), condition)
         };
         let node_report = Box::new(NodeReport {

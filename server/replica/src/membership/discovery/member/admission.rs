@@ -164,7 +164,11 @@ impl Peers {
             mark("removed identity knocked");
             return shared.tell_removed(theirs.identity, &theirs.address, out);
         }
-        let is_reserved = shared.members.roster().reservation_at(&theirs.address).is_some();
+        let is_reserved = shared
+            .members
+            .member_table()
+            .reservation_at(&theirs.address)
+            .is_some();
         if !shared.is_member(theirs.identity) && (is_reserved || self.is_wanted_peer(shared, theirs)) {
             self.grow_by(shared, theirs);
         }

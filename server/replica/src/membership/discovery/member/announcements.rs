@@ -225,7 +225,7 @@ impl Peers {
         planted!("outdated_process_welcomed" => return None);
         // A log that ends before the admission of its node has no address to compare.
         let has_left = seen.is_none()
-            && (shared.members.roster()).has_been_at(
+            && (shared.members.member_table()).has_been_at(
                 shared.members.first(),
                 announcement.identity,
                 &announcement.address,
