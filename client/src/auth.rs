@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
+    AdminCommand, Answer, AuthAnswer, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
     LimitScope, Permission, PermissionKind, RateLimit, Request, Role, Secret, StoredToken, TokenInfo,
     UserInfo,
 };
@@ -94,7 +94,7 @@ impl Auth {
 
     /// Disables authentication. Users, roles and named tokens stay stored.
     pub async fn disable(&self) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::Disable).await
+        self.command(AdminCommand::Disable).await
     }
 
     /// Returns all users, ordered by name.
@@ -137,19 +137,19 @@ impl Auth {
 
     /// Deletes a user and the user's tokens.
     pub async fn delete_user(&self, name: &str) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::DeleteUser(name.to_owned())).await
+        self.command(AdminCommand::DeleteUser(name.to_owned())).await
     }
 
     /// Gives a role to a user. The role `root` permits everything and need not be created.
     pub async fn grant_role(&self, user: &str, role: &str) -> Result<u64, AuthFailure> {
         let (user, role) = (user.to_owned(), role.to_owned());
-        self.command(AuthCommand::GrantRole { user, role }).await
+        self.command(AdminCommand::GrantRole { user, role }).await
     }
 
     /// Takes a role from a user.
     pub async fn revoke_role(&self, user: &str, role: &str) -> Result<u64, AuthFailure> {
         let (user, role) = (user.to_owned(), role.to_owned());
-        self.command(AuthCommand::RevokeRole { user, role }).await
+        self.command(AdminCommand::RevokeRole { user, role }).await
     }
 
     /// Returns all roles, ordered by name.
@@ -165,12 +165,12 @@ impl Auth {
 
     /// Creates a role without permissions.
     pub async fn add_role(&self, name: &str) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::AddRole(name.to_owned())).await
+        self.command(AdminCommand::AddRole(name.to_owned())).await
     }
 
     /// Deletes a role, and takes it from all users.
     pub async fn delete_role(&self, name: &str) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::DeleteRole(name.to_owned())).await
+        self.command(AdminCommand::DeleteRole(name.to_owned())).await
     }
 
     /// Adds a permission to a role. It replaces a permission for the same keys.
@@ -182,7 +182,7 @@ impl Auth {
     ) -> Result<u64, AuthFailure> {
         let permission = self.as_stored(role, Permission::new(kind, keys)).await?;
         let role = role.to_owned();
-        self.command(AuthCommand::GrantPermission { role, permission })
+        self.command(AdminCommand::GrantPermission { role, permission })
             .await
     }
 
@@ -191,7 +191,7 @@ impl Auth {
         let wanted = Permission::new(PermissionKind::Read, keys);
         let Permission { key, end, .. } = self.as_stored(role, wanted).await?;
         let role = role.to_owned();
-        self.command(AuthCommand::RevokePermission { role, key, end })
+        self.command(AdminCommand::RevokePermission { role, key, end })
             .await
     }
 
@@ -200,7 +200,7 @@ impl Auth {
         let reads = keys
             .iter()
             .map(|span| Permission::new(PermissionKind::Read, span));
-        self.command(AuthCommand::SetPublic(reads.collect())).await
+        self.command(AdminCommand::SetPublic(reads.collect())).await
     }
 
     /// Returns all named tokens without their secrets, ordered by name.
@@ -231,18 +231,18 @@ impl Auth {
             created: seconds(SystemTime::now()),
             expires: expires.map(seconds),
         };
-        self.command(AuthCommand::AddToken(stored)).await?;
+        self.command(AdminCommand::AddToken(stored)).await?;
         Ok(token)
     }
 
     /// Deletes a named token. Its connections end on all nodes.
     pub async fn revoke_token(&self, name: &str) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::RevokeToken(name.to_owned())).await
+        self.command(AdminCommand::RevokeToken(name.to_owned())).await
     }
 
     /// Adds users, roles and tokens in one atomic change. The call can be repeated.
     pub async fn import(&self, import: AuthImport) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::Import(import)).await
+        self.command(AdminCommand::Import(import)).await
     }
 
     /// Returns all rate limits, with their remaining times.
@@ -266,18 +266,18 @@ impl Auth {
     /// # }
     /// ```
     pub async fn set_limit(&self, limit: RateLimit) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::SetLimit(limit)).await
+        self.command(AdminCommand::SetLimit(limit)).await
     }
 
     /// Removes the rate limit of a scope.
     pub async fn remove_limit(&self, scope: LimitScope) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::RemoveLimit(scope)).await
+        self.command(AdminCommand::RemoveLimit(scope)).await
     }
 
     /// Tells the cluster that it has no archive any more.
     #[doc(hidden)]
     pub async fn forget_archive(&self) -> Result<u64, AuthFailure> {
-        self.command(AuthCommand::ExpectArchive(false)).await
+        self.command(AdminCommand::ExpectArchive(false)).await
     }
 
     /// Gives a permission the form in which the role has the same keys. etcd's clients can name one key in two ways.
@@ -304,7 +304,7 @@ impl Auth {
         }
     }
 
-    async fn command(&self, command: AuthCommand) -> Result<u64, AuthFailure> {
+    async fn command(&self, command: AdminCommand) -> Result<u64, AuthFailure> {
         self.change(AuthRequest::Change(command)).await
     }
 

@@ -1,7 +1,7 @@
 //! The requests of `kvctl quota`. They are no stable part of the library.
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthRequest, CheckedCommand, Command, ErrorCode, Forgetting, Holding,
+    AdminCommand, Answer, AuthAnswer, AuthRequest, CheckedCommand, Command, ErrorCode, Forgetting, Holding,
     Holdings, HoldingsQuestion, LeaseId, Occupied, Owner, Request, SessionId,
 };
 
@@ -24,7 +24,7 @@ impl Client {
     pub async fn forget_keys_of(&self, owner: Option<Owner>) -> Result<u64, Error> {
         let mut all = 0;
         loop {
-            let forget = AuthRequest::Change(AuthCommand::Forget(Forgetting::KeysOf(owner)));
+            let forget = AuthRequest::Change(AdminCommand::Forget(Forgetting::KeysOf(owner)));
             match self.holdings_after(forget).await? {
                 Holdings::Forgotten { keys, has_more: true } => all += keys,
                 Holdings::Forgotten { keys, .. } => return Ok(all + keys),

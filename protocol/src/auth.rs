@@ -1,6 +1,6 @@
 //! Users, roles and tokens of a cluster: what clients ask, and what they are told.
 //!
-//! The node that receives an [`AuthRequest`] hashes its password, if any. Only an [`AuthCommand`] enters the log.
+//! The node that receives an [`AuthRequest`] hashes its password, if any. Only an [`AdminCommand`] enters the log.
 
 mod command;
 mod error;
@@ -12,7 +12,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-pub use command::{AuthCommand, AuthImport, ImportedUser, Password, PasswordHash, SigningKey, StoredToken};
+pub use command::{AdminCommand, AuthImport, ImportedUser, Password, PasswordHash, SigningKey, StoredToken};
 pub use error::AuthError;
 pub(crate) use guard::is_guarded;
 pub use guard::{Guard, split_guard};
@@ -72,7 +72,7 @@ pub enum AuthRequest {
     Role(String),
     /// Returns [`AuthAnswer::Tokens`].
     Tokens,
-    /// Enables authentication; see [`AuthCommand::Enable`].
+    /// Enables authentication; see [`AdminCommand::Enable`].
     Enable,
     /// Creates a user.
     AddUser {
@@ -89,7 +89,7 @@ pub enum AuthRequest {
         password: Option<Secret>,
     },
     /// Executes a change that needs no preparation by the node.
-    Change(AuthCommand),
+    Change(AdminCommand),
     /// Returns [`AuthAnswer::Top`] after a sample. It needs no leader. A client gets
     /// the load of the cluster, a node that of the listener.
     Top(Grouping),
@@ -132,7 +132,7 @@ impl AuthRequest {
     }
 }
 
-/// Answer to an [`AuthRequest`] or an [`AuthCommand`]. Lists are ordered by name.
+/// Answer to an [`AuthRequest`] or an [`AdminCommand`]. Lists are ordered by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthAnswer {
     /// The request contradicts the present users and roles; nothing was changed.
@@ -182,7 +182,7 @@ pub enum RuleSource {
 pub struct AuthStatus {
     /// The rules at the answering node.
     pub rules: RuleSource,
-    /// The auth revision: 1 at first, plus 1 for each change except [`AuthCommand::Enable`].
+    /// The auth revision: 1 at first, plus 1 for each change except [`AdminCommand::Enable`].
     pub revision: u64,
     /// Keys that all clients may read while authentication is enabled.
     pub public: Vec<Permission>,

@@ -14,7 +14,7 @@ use crate::auth::is_guarded;
 use crate::owner::OWNED_KEY_BYTES;
 use crate::wire::append;
 use crate::{
-    AuthCommand, Author, ClusterVersion, Effort, ErrorCode, Failure, Guard, LeaseId, Limits,
+    AdminCommand, Author, ClusterVersion, Effort, ErrorCode, Failure, Guard, LeaseId, Limits,
     MAX_REPLAYED_REVISION, MAX_TXN_KEYS, Once, Owner, Replay, Revision, Sender, SessionId, Txn, split_guard,
 };
 
@@ -157,7 +157,7 @@ pub enum Command<'a> {
         txn: Txn<'a>,
     },
     /// Changes users, roles or tokens. Reserved for administrators, and not part of a session.
-    Auth(Box<AuthCommand>),
+    Admin(Box<AdminCommand>),
     /// A client's compaction: trims the history before `oldest`, and refuses all watches from there. Fails for a
     /// future revision, and for one that a client has compacted. Reserved for administrators.
     Compact {
@@ -195,7 +195,7 @@ impl Command<'_> {
             | Command::CloseSession { .. }
             | Command::Scrub { .. }
             | Command::OpenSessionAs { .. } => ClusterVersion::V1,
-            Command::Auth(change) => change.cluster_version(),
+            Command::Admin(change) => change.cluster_version(),
             Command::Compact { .. } => ClusterVersion::V2,
             Command::Replay(_) => ClusterVersion::V2,
             Command::Once { command, .. } if key_terms::split(command).0.is_some() => ClusterVersion::V5,
@@ -242,7 +242,7 @@ impl CheckedCommand {
     pub(crate) fn outside_session(encoded: Bytes, limits: &Limits) -> Result<CheckedCommand, Failure> {
         CheckedCommand::received(encoded, limits, |command, limits| match command {
             Command::KeepHistoryFrom { .. } => Ok(()),
-            Command::Auth(_) => Ok(()),
+            Command::Admin(_) => Ok(()),
             _ => check(command, limits),
         })
     }
@@ -269,7 +269,7 @@ impl CheckedCommand {
         let (only_reads, cluster_version) = (only_reads(&command), command.cluster_version());
         let effort = Effort::of(&command);
         Ok(CheckedCommand {
-            changes_users: matches!(command, Command::Auth(_)),
+            changes_users: matches!(command, Command::Admin(_)),
             lacks_id: command.lacks_id(),
             key_maker: KeyMaker::of(&command),
             encoded,
@@ -304,7 +304,7 @@ impl CheckedCommand {
             sender: Sender::default(),
             effort: Effort::of(command),
             only_reads: only_reads(command),
-            changes_users: matches!(command, Command::Auth(_)),
+            changes_users: matches!(command, Command::Admin(_)),
             lacks_id: command.lacks_id(),
             key_maker: KeyMaker::of(command),
         }
@@ -342,8 +342,8 @@ impl CheckedCommand {
 
     /// Creates a [`Command::Auth`]. The state machine checks its arguments.
     #[must_use]
-    pub fn auth(command: AuthCommand) -> CheckedCommand {
-        CheckedCommand::trusted(&Command::Auth(Box::new(command)))
+    pub fn auth(command: AdminCommand) -> CheckedCommand {
+        CheckedCommand::trusted(&Command::Admin(Box::new(command)))
     }
 
     /// Puts a guard before the command, instead of the one that it has.
@@ -463,7 +463,7 @@ fn grows(command: &Command<'_>) -> bool {
     match command {
         Command::Put { .. } | Command::GrantLease { .. } => true,
         Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => txn.has_puts(),
-        Command::Auth(change) => change.grows(),
+        Command::Admin(change) => change.grows(),
         Command::Replay(step) => matches!(step, Replay::Changes { .. } | Replay::Part { .. }),
         // A delete can need a session or an idempotency key. Sessions are few, and the leader drops stored answers
         // that exceed their share of the disk (R130).
@@ -499,7 +499,7 @@ fn check(command: &Command<'_>, limits: &Limits) -> Result<(), Failure> {
         Command::WallTime { .. } | Command::Authors { .. } => {
             refused("only the leader can record times and authors")
         }
-        Command::Auth(_) => refused("users cannot be changed in a session or under an idempotency key"),
+        Command::Admin(_) => refused("users cannot be changed in a session or under an idempotency key"),
         Command::Replay(step) => step.check(limits),
         Command::Tick => refused("only the leader can advance log time"),
         Command::KeepHistoryFrom { .. } => {

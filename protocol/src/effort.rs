@@ -64,7 +64,7 @@ impl Effort {
             | Command::OpenSession { .. }
             | Command::OpenSessionAs { .. }
             | Command::CloseSession { .. }
-            | Command::Auth(_) => plain(Lane::Control),
+            | Command::Admin(_) => plain(Lane::Control),
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Tick

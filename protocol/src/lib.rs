@@ -89,7 +89,7 @@ mod wire;
 
 pub use auth::guard::with_guard;
 pub use auth::{
-    AuthAnswer, AuthCommand, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
+    AdminCommand, AuthAnswer, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
     LOGIN_TOKEN_PREFIX, LimitScope, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES,
     MAX_PASSWORD_BYTES, MAX_RATE_LIMITS, Network, NetworkError, Password, PasswordHash, Permission,
     PermissionKind, ROOT, RateLimit, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,

@@ -10,7 +10,7 @@ use raftkv_etcd::messages::{
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, CompactionRequest, DeleteRangeRequest, Lease,
     LeaseGrantRequest, PutRequest, TxnRequest,
 };
-use raftkv_protocol::{AuthCommand, AuthImport, LeaseId, Password, PasswordHash, Secret};
+use raftkv_protocol::{AdminCommand, AuthImport, LeaseId, Password, PasswordHash, Secret};
 
 use crate::Alarm;
 use crate::log::{Entry, MemberChange};
@@ -60,7 +60,7 @@ pub enum Operation {
     /// A change of users or roles.
     ChangeUsers {
         /// The change.
-        command: AuthCommand,
+        command: AdminCommand,
         /// The password of `command`, if the entry lacks its hash, as those of etcd 3.4 do.
         plain_password: Option<Secret>,
     },
@@ -182,33 +182,33 @@ fn change_of_users(tag: u32, field: Bytes) -> Result<Option<Operation>, prost::D
             };
             plain_password = (password == Password::Unset).then_some(request.password);
             let name = request.name;
-            AuthCommand::AddUser { name, password }
+            AdminCommand::AddUser { name, password }
         }
-        1101 => AuthCommand::DeleteUser(name(field)?),
+        1101 => AdminCommand::DeleteUser(name(field)?),
         1103 => {
             let request = AuthUserChangePasswordRequest::decode_length_delimited(field)?;
             let (name, password) = (request.name, hash_in(&request.hashed_password));
             plain_password =
                 Some(request.password).filter(|plain| password == Password::Unset && !plain.is_empty());
-            AuthCommand::SetPassword { name, password }
+            AdminCommand::SetPassword { name, password }
         }
         1104 => {
             let AuthUserGrantRoleRequest { user, role } = Message::decode_length_delimited(field)?;
-            AuthCommand::GrantRole { user, role }
+            AdminCommand::GrantRole { user, role }
         }
         1105 => {
             let AuthUserRevokeRoleRequest { name: user, role } = Message::decode_length_delimited(field)?;
-            AuthCommand::RevokeRole { user, role }
+            AdminCommand::RevokeRole { user, role }
         }
-        1200 => AuthCommand::AddRole(name(field)?),
-        1201 => AuthCommand::DeleteRole(name(field)?),
+        1200 => AdminCommand::AddRole(name(field)?),
+        1201 => AdminCommand::DeleteRole(name(field)?),
         1203 => {
             // The request has the fields of a role with one permission.
             let mut role = RoleRow::decode_length_delimited(field)?.into_role();
             match (role.name, role.permissions.pop()) {
-                (role, Some(permission)) => AuthCommand::GrantPermission { role, permission },
+                (role, Some(permission)) => AdminCommand::GrantPermission { role, permission },
                 // It grants nothing.
-                (_, None) => AuthCommand::Import(AuthImport::default()),
+                (_, None) => AdminCommand::Import(AuthImport::default()),
             }
         }
         1204 => {
@@ -218,7 +218,7 @@ fn change_of_users(tag: u32, field: Bytes) -> Result<Option<Operation>, prost::D
                 range_end: end,
             } = Message::decode_length_delimited(field)?;
             let key = first_key(key, &end);
-            AuthCommand::RevokePermission { role, key, end }
+            AdminCommand::RevokePermission { role, key, end }
         }
         _ => return Ok(None),
     };

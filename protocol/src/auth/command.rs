@@ -107,7 +107,7 @@ pub struct AuthImport {
 
 /// An atomic change that is reserved for administrators, mostly of users, roles or tokens. New variants are appended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AuthCommand {
+pub enum AdminCommand {
     /// Makes the users of the cluster decide about all requests. Needs the user `root` with the role `root`.
     Enable(SigningKey),
     /// Disables authentication. Users, roles and named tokens stay; login tokens end.
@@ -183,30 +183,30 @@ pub enum AuthCommand {
     Forget(Forgetting),
 }
 
-impl AuthCommand {
+impl AdminCommand {
     /// The lowest cluster version that has the command.
     pub(crate) fn cluster_version(&self) -> ClusterVersion {
         match self {
-            AuthCommand::Enable(_)
-            | AuthCommand::Disable
-            | AuthCommand::AddUser { .. }
-            | AuthCommand::DeleteUser(_)
-            | AuthCommand::SetPassword { .. }
-            | AuthCommand::GrantRole { .. }
-            | AuthCommand::RevokeRole { .. }
-            | AuthCommand::AddRole(_)
-            | AuthCommand::DeleteRole(_)
-            | AuthCommand::GrantPermission { .. }
-            | AuthCommand::RevokePermission { .. }
-            | AuthCommand::AddToken(_)
-            | AuthCommand::RevokeToken(_)
-            | AuthCommand::SetPublic(_)
-            | AuthCommand::Import(_) => ClusterVersion::V2,
-            AuthCommand::SetLimit(_) | AuthCommand::RemoveLimit(_) | AuthCommand::RenewKey(_) => {
+            AdminCommand::Enable(_)
+            | AdminCommand::Disable
+            | AdminCommand::AddUser { .. }
+            | AdminCommand::DeleteUser(_)
+            | AdminCommand::SetPassword { .. }
+            | AdminCommand::GrantRole { .. }
+            | AdminCommand::RevokeRole { .. }
+            | AdminCommand::AddRole(_)
+            | AdminCommand::DeleteRole(_)
+            | AdminCommand::GrantPermission { .. }
+            | AdminCommand::RevokePermission { .. }
+            | AdminCommand::AddToken(_)
+            | AdminCommand::RevokeToken(_)
+            | AdminCommand::SetPublic(_)
+            | AdminCommand::Import(_) => ClusterVersion::V2,
+            AdminCommand::SetLimit(_) | AdminCommand::RemoveLimit(_) | AdminCommand::RenewKey(_) => {
                 ClusterVersion::V3
             }
-            AuthCommand::ExpectArchive(_) => ClusterVersion::V4,
-            AuthCommand::Forget(_) => ClusterVersion::V5,
+            AdminCommand::ExpectArchive(_) => ClusterVersion::V4,
+            AdminCommand::Forget(_) => ClusterVersion::V5,
         }
     }
 
@@ -215,7 +215,7 @@ impl AuthCommand {
     pub fn is_of_the_leader(&self) -> bool {
         matches!(
             self,
-            AuthCommand::ExpectArchive(true) | AuthCommand::Forget(Forgetting::Beyond(_))
+            AdminCommand::ExpectArchive(true) | AdminCommand::Forget(Forgetting::Beyond(_))
         )
     }
 
@@ -225,11 +225,11 @@ impl AuthCommand {
     pub fn grows(&self) -> bool {
         matches!(
             self,
-            AuthCommand::AddUser { .. }
-                | AuthCommand::AddRole(_)
-                | AuthCommand::GrantPermission { .. }
-                | AuthCommand::AddToken(_)
-                | AuthCommand::Import(_)
+            AdminCommand::AddUser { .. }
+                | AdminCommand::AddRole(_)
+                | AdminCommand::GrantPermission { .. }
+                | AdminCommand::AddToken(_)
+                | AdminCommand::Import(_)
         )
     }
 }

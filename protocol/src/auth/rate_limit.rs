@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_the_commands_never_change() {
-        use crate::AuthCommand::{RemoveLimit, SetLimit};
+        use crate::AdminCommand::{RemoveLimit, SetLimit};
         let limit = RateLimit {
             calls_per_second: Some(5),
             duration_ms: Some(7),

@@ -66,7 +66,7 @@ impl<'a> Command<'a> {
             | Command::WallTime { .. }
             | Command::Authors { .. }
             | Command::Scrub { .. }
-            | Command::Auth(_) => visit(Part::Administration),
+            | Command::Admin(_) => visit(Part::Administration),
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, AuthCommand, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Hold, Introduction, Keys,
-    LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query,
+    AdminCommand, Answer, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Hold, Introduction,
+    Keys, LeaseId, Lifetime, Limits, MembershipMessage, NodeId, NodeInfo, Op, PeerMessage, Previous, Query,
     RejoinMessage, RejoinVerdict, Replay, ReplayedChange, ReplayedRecord, Request, Revision, Shape, SortBy,
     Txn, VersionMessage, decode_peer, decode_response, encode_peer,
 };
@@ -186,9 +186,9 @@ fn compactions_replays_and_changes_of_users_keep_their_bytes() {
             (bytes, ClusterVersion::V2)
         );
     }
-    let forget = AuthCommand::Forget(raftkv_protocol::Forgetting::Beyond(9));
+    let forget = AdminCommand::Forget(raftkv_protocol::Forgetting::Beyond(9));
     for (command, bytes, version) in [
-        (AuthCommand::ExpectArchive(true), &[17, 18, 1][..], 4),
+        (AdminCommand::ExpectArchive(true), &[17, 18, 1][..], 4),
         (forget, &[17, 19, 1, 9], 5),
     ] {
         let checked = CheckedCommand::auth(command);
@@ -198,7 +198,7 @@ fn compactions_replays_and_changes_of_users_keep_their_bytes() {
         );
     }
     let (user, role) = ("u".to_owned(), "r".to_owned());
-    let mut change = CheckedCommand::auth(AuthCommand::GrantRole { user, role });
+    let mut change = CheckedCommand::auth(AdminCommand::GrantRole { user, role });
     change.set_guard(&Guard::Public { since: 9 });
     assert_eq!(change.encoded(), &[127, 3, 9, 17, 5, 1, b'u', 1, b'r'][..]);
 }

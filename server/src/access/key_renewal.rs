@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{AuthCommand, CheckedCommand, ClusterVersion, Guard, Request};
+use raftkv_protocol::{AdminCommand, CheckedCommand, ClusterVersion, Guard, Request};
 use raftkv_store::Store;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -42,7 +42,7 @@ pub(crate) async fn renew_login_key(users: Arc<Users>, node: impl NodeAccess) {
     let mut due = users.key_renewal.0.subscribe();
     while due.wait_for(|is_due| *is_due).await.is_ok() {
         if let Ok(key) = signing_key() {
-            let mut command = CheckedCommand::auth(AuthCommand::RenewKey(key));
+            let mut command = CheckedCommand::auth(AdminCommand::RenewKey(key));
             command.set_guard(&Guard::Node);
             // The applied state shows the outcome.
             let _ = node.call(Request::Write(command).into()).await;

@@ -5,7 +5,7 @@ mod own_password;
 use std::time::SystemTime;
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, AuthRequest, AuthStatus, CheckedCommand, ErrorCode, Failure,
+    AdminCommand, Answer, AuthAnswer, AuthError, AuthRequest, AuthStatus, CheckedCommand, ErrorCode, Failure,
     Header, Holdings, Identity, KeySpan, Limits, LoginMethod, MAX_PASSWORD_BYTES, Password, Permission,
     Request, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
 };
@@ -193,14 +193,14 @@ impl Login {
             return Ok((header, AuthAnswer::Refused(too_long())));
         }
         let command = match request {
-            AuthRequest::Enable => AuthCommand::Enable(signing_key()?),
+            AuthRequest::Enable => AdminCommand::Enable(signing_key()?),
             AuthRequest::AddUser { name, password } => {
                 let password = self.hashed(password).await?;
-                AuthCommand::AddUser { name, password }
+                AdminCommand::AddUser { name, password }
             }
             AuthRequest::SetPassword { name, password } => {
                 let password = self.hashed(password).await?;
-                AuthCommand::SetPassword { name, password }
+                AdminCommand::SetPassword { name, password }
             }
             AuthRequest::Change(command) => command,
             _ => return Err(unknown()),
@@ -209,7 +209,7 @@ impl Login {
     }
 
     /// Writes a command to the log, under the guard of this login.
-    async fn propose(&self, node: &impl NodeAccess, command: AuthCommand) -> Served {
+    async fn propose(&self, node: &impl NodeAccess, command: AdminCommand) -> Served {
         let (command, limits) = (CheckedCommand::auth(command), Limits::default());
         limits.check_request(command.encoded())?;
         let response = node

@@ -11,7 +11,7 @@ use raftkv_etcd::messages::{
 };
 use raftkv_etcd::{Code, Status};
 use raftkv_protocol::{
-    AuthAnswer, AuthCommand, AuthError, AuthRequest, Password, PasswordHash, Permission, PermissionKind,
+    AdminCommand, AuthAnswer, AuthError, AuthRequest, Password, PasswordHash, Permission, PermissionKind,
     ROOT, Role, RuleSource, Secret, UserInfo,
 };
 
@@ -60,7 +60,7 @@ async fn done(session: &Session, request: AuthRequest) -> Result<Done> {
     Ok(Done { header })
 }
 
-async fn change(session: &Session, command: AuthCommand) -> Result<Done> {
+async fn change(session: &Session, command: AdminCommand) -> Result<Done> {
     done(session, AuthRequest::Change(command)).await
 }
 
@@ -113,7 +113,7 @@ pub(super) async fn disable(session: &Session, _: Empty) -> Result<Done> {
     let state = session.service.node.state();
     match state.objection_to_disabling(&session.login).await {
         Some(error) => Err(refusal(&error)),
-        None => change(session, AuthCommand::Disable).await,
+        None => change(session, AdminCommand::Disable).await,
     }
 }
 
@@ -142,7 +142,7 @@ pub(super) async fn add_user(session: &Session, request: AuthUserAddRequest) -> 
         // etcd ignores the hash here, and gives the user the empty password.
         _ if request.password.is_empty() && !request.hashed_password.is_empty() => {
             let password = given_hash(&request.hashed_password)?;
-            return change(session, AuthCommand::AddUser { name, password }).await;
+            return change(session, AdminCommand::AddUser { name, password }).await;
         }
         _ => Some(Secret(request.password)),
     };
@@ -164,11 +164,11 @@ pub(super) async fn change_password(
             return done(session, AuthRequest::SetPassword { name, password }).await;
         }
     };
-    change(session, AuthCommand::SetPassword { name, password }).await
+    change(session, AdminCommand::SetPassword { name, password }).await
 }
 
 pub(super) async fn delete_user(session: &Session, request: AuthNameRequest) -> Result<Done> {
-    change(session, AuthCommand::DeleteUser(request.name)).await
+    change(session, AdminCommand::DeleteUser(request.name)).await
 }
 
 pub(super) async fn get_user(session: &Session, request: AuthNameRequest) -> Result<AuthRolesResponse> {
@@ -185,20 +185,20 @@ pub(super) async fn list_users(session: &Session, _: Empty) -> Result<AuthUserLi
 
 pub(super) async fn grant_role(session: &Session, request: AuthUserGrantRoleRequest) -> Result<Done> {
     let AuthUserGrantRoleRequest { user, role } = request;
-    change(session, AuthCommand::GrantRole { user, role }).await
+    change(session, AdminCommand::GrantRole { user, role }).await
 }
 
 pub(super) async fn revoke_role(session: &Session, request: AuthUserRevokeRoleRequest) -> Result<Done> {
     let (user, role) = (request.name, request.role);
-    change(session, AuthCommand::RevokeRole { user, role }).await
+    change(session, AdminCommand::RevokeRole { user, role }).await
 }
 
 pub(super) async fn add_role(session: &Session, request: AuthNameRequest) -> Result<Done> {
-    change(session, AuthCommand::AddRole(request.name)).await
+    change(session, AdminCommand::AddRole(request.name)).await
 }
 
 pub(super) async fn delete_role(session: &Session, request: AuthRoleRequest) -> Result<Done> {
-    change(session, AuthCommand::DeleteRole(request.role)).await
+    change(session, AdminCommand::DeleteRole(request.role)).await
 }
 
 pub(super) async fn get_role(session: &Session, request: AuthRoleRequest) -> Result<AuthRoleGetResponse> {
@@ -248,7 +248,7 @@ pub(super) async fn grant_permission(
     };
     let (role, key, end) = (request.name, given.key, given.range_end);
     let permission = Permission { kind, key, end };
-    change(session, AuthCommand::GrantPermission { role, permission }).await
+    change(session, AdminCommand::GrantPermission { role, permission }).await
 }
 
 pub(super) async fn revoke_permission(
@@ -256,5 +256,5 @@ pub(super) async fn revoke_permission(
     request: AuthRoleRevokePermissionRequest,
 ) -> Result<Done> {
     let (role, key, end) = (request.role, request.key, request.range_end);
-    change(session, AuthCommand::RevokePermission { role, key, end }).await
+    change(session, AdminCommand::RevokePermission { role, key, end }).await
 }

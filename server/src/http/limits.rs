@@ -4,7 +4,7 @@ use axum::extract::{Extension, Request as HttpRequest};
 use axum::http::Uri;
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, AuthRequest, ErrorCode, Header, LimitScope, RateLimit,
+    AdminCommand, Answer, AuthAnswer, AuthError, AuthRequest, ErrorCode, Header, LimitScope, RateLimit,
 };
 
 use super::answer;
@@ -49,7 +49,7 @@ pub(super) async fn set(
     let mut limit = RateLimit::new(scope(user, address, body.prefix.as_deref())?);
     (limit.calls_per_second, limit.bytes_per_second) = (body.rate, body.bytes);
     limit.duration_ms = body.for_seconds.map(|seconds| seconds.0);
-    api.manage(&login, AuthRequest::Change(AuthCommand::SetLimit(limit)))
+    api.manage(&login, AuthRequest::Change(AdminCommand::SetLimit(limit)))
         .await?;
     api.list_limits(&login).await
 }
@@ -58,7 +58,7 @@ pub(super) async fn set(
 pub(super) async fn remove(Extension(api): Shared, Extension(login): Extension<Login>, uri: Uri) -> Outcome {
     let query = Query::parse(uri.query(), &REMOVE)?;
     let [user, address, prefix] = REMOVE.map(|parameter| query.get(parameter));
-    let command = AuthCommand::RemoveLimit(scope(user, address, prefix)?);
+    let command = AdminCommand::RemoveLimit(scope(user, address, prefix)?);
     api.manage(&login, AuthRequest::Change(command)).await?;
     api.list_limits(&login).await
 }

@@ -4,7 +4,9 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use axum::extract::{Extension, Request as HttpRequest};
 use axum::http::Uri;
-use raftkv_protocol::{Answer, AuthAnswer, AuthCommand, AuthRequest, ErrorCode, Header, Secret, StoredToken};
+use raftkv_protocol::{
+    AdminCommand, Answer, AuthAnswer, AuthRequest, ErrorCode, Header, Secret, StoredToken,
+};
 use raftkv_tls::token::{Expiry, Token, TokenHash};
 
 use super::answer;
@@ -156,7 +158,7 @@ pub(super) async fn issue_token(
     let body = IssueToken::parse(&node, &api.limits)?;
     let now = UNIX_EPOCH.elapsed().unwrap_or_default();
     let (token, stored) = new_token(&body, now)?;
-    let request = AuthRequest::Change(AuthCommand::AddToken(stored.clone()));
+    let request = AuthRequest::Change(AdminCommand::AddToken(stored.clone()));
     let (header, _) = api.manage(&login, request).await?;
     let issued = doc::IssuedToken {
         name: &stored.name,
@@ -173,7 +175,7 @@ pub(super) async fn revoke_token(Extension(api): Shared, Extension(login): Logge
     let name = String::from_utf8(name.into())
         .map_err(|_| HttpError::bad_request("the name of the token is not UTF-8"))?;
     changed(
-        api.manage(&login, AuthRequest::Change(AuthCommand::RevokeToken(name)))
+        api.manage(&login, AuthRequest::Change(AdminCommand::RevokeToken(name)))
             .await?,
     )
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
+    AdminCommand, Answer, AuthAnswer, AuthRequest, BackupRequest, ClientRequest, ErrorCode, Failure, Header,
     MAX_VALUE_BYTES, Request, RequestId, Response, ScrubCommand, decode_request, peek_request,
 };
 use raftkv_replica::{Gate, Hop};
@@ -350,7 +350,7 @@ async fn managed(
             Ok((header, AuthAnswer::Top(Box::new(top))))
         }
         (request, Some(login)) => {
-            if matches!(request, AuthRequest::Change(AuthCommand::Disable))
+            if matches!(request, AuthRequest::Change(AdminCommand::Disable))
                 && let Some(error) = node.state().objection_to_disabling(&login).await
             {
                 return Ok((node.state().header(), AuthAnswer::Refused(error)));

@@ -56,7 +56,7 @@ impl Model {
     pub(super) fn passes_hold(&self, command: &Command<'_>) -> bool {
         let is_write = match command {
             // A replay copies the users and compactions of the other store with these commands.
-            Command::Auth(_) | Command::Compact { .. } => !self.is_replaying(),
+            Command::Admin(_) | Command::Compact { .. } => !self.is_replaying(),
             Command::Put { .. }
             | Command::Delete { .. }
             | Command::Txn(_)

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
-use raftkv_protocol::AuthCommand;
+use raftkv_protocol::AdminCommand;
 use raftkv_protocol::{
     Answer, CheckedCommand, ClusterVersion, Command, Condition, Dialect, ErrorCode, KeySpan, LeaseId, Owner,
     Record, Revision, SessionId, decode_command, split_guard,
@@ -300,8 +300,8 @@ impl Model {
                 idempotency_key,
                 command,
             } => return self.execute_named(idempotency_key, command),
-            Command::Auth(ref change) => match **change {
-                AuthCommand::Forget(forgetting) => self.forget(forgetting),
+            Command::Admin(ref change) => match **change {
+                AdminCommand::Forget(forgetting) => self.forget(forgetting),
                 _ => self.change_users(change),
             },
             Command::GrantLease { id, ttl_ms } => self.grant_lease(id, ttl_ms),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, ClusterVersion, Command, Guard, Hold, KeySpan, LimitScope,
+    AdminCommand, Answer, AuthAnswer, AuthError, ClusterVersion, Command, Guard, Hold, KeySpan, LimitScope,
     Owner, Password, Permission, PermissionKind, ROOT, RateLimit, Replay, decode_command, split_guard,
 };
 use raftkv_raft::{Entry, EntryKind};
@@ -42,7 +42,7 @@ pub(super) struct Users {
 
 impl Users {
     /// Executes a command, and returns whether it takes an auth revision.
-    fn execute(&mut self, command: &AuthCommand, now_us: u64) -> Result<bool, AuthError> {
+    fn execute(&mut self, command: &AdminCommand, now_us: u64) -> Result<bool, AuthError> {
         let before = self.listed.clone();
         let (listed, next) = (&mut self.listed, before.changes + 2);
         let holders = |role: &String| {
@@ -54,14 +54,14 @@ impl Users {
             false => Ok(()),
         };
         match command {
-            AuthCommand::Enable(_) => {
+            AdminCommand::Enable(_) => {
                 let (_, roles) = listed.users.get(ROOT).ok_or(AuthError::RootUserMissing)?;
                 roles.get(ROOT).ok_or(AuthError::RootRoleMissing)?;
                 listed.is_enabled = true;
                 return Ok(false);
             }
-            AuthCommand::Disable => listed.is_enabled = false,
-            AuthCommand::AddUser { name, password } => {
+            AdminCommand::Disable => listed.is_enabled = false,
+            AdminCommand::AddUser { name, password } => {
                 if listed
                     .users
                     .insert(name.clone(), (password.clone(), BTreeSet::new()))
@@ -71,17 +71,17 @@ impl Users {
                 }
                 self.narrowed.insert(name.clone(), next);
             }
-            AuthCommand::DeleteUser(name) => {
+            AdminCommand::DeleteUser(name) => {
                 keep_root(name == ROOT)?;
                 listed.users.remove(name).ok_or(AuthError::UserNotFound)?;
                 listed.tokens.retain(|_, user| user != name);
             }
-            AuthCommand::SetPassword { name, password } => {
+            AdminCommand::SetPassword { name, password } => {
                 listed.users.get_mut(name).ok_or(AuthError::UserNotFound)?.0 = password.clone();
                 self.narrowed.insert(name.clone(), next);
                 return Ok(true);
             }
-            AuthCommand::GrantRole { user, role } => {
+            AdminCommand::GrantRole { user, role } => {
                 listed
                     .users
                     .get_mut(user)
@@ -92,18 +92,18 @@ impl Users {
                     return Err(AuthError::RoleNotFound);
                 }
             }
-            AuthCommand::RevokeRole { user, role } => {
+            AdminCommand::RevokeRole { user, role } => {
                 keep_root(user == ROOT && role == ROOT)?;
                 let (_, roles) = listed.users.get_mut(user).ok_or(AuthError::UserNotFound)?;
                 roles.take(role).ok_or(AuthError::RoleNotGranted)?;
                 self.narrowed.insert(user.clone(), next);
             }
-            AuthCommand::AddRole(name) => {
+            AdminCommand::AddRole(name) => {
                 if listed.roles.insert(name.clone(), Vec::new()).is_some() {
                     return Err(AuthError::RoleExists);
                 }
             }
-            AuthCommand::DeleteRole(name) => {
+            AdminCommand::DeleteRole(name) => {
                 keep_root(name == ROOT)?;
                 listed.roles.remove(name).ok_or(AuthError::RoleNotFound)?;
                 for (_, roles) in listed.users.values_mut() {
@@ -111,7 +111,7 @@ impl Users {
                 }
                 self.narrowed.extend(holders(name));
             }
-            AuthCommand::GrantPermission { role, permission } => {
+            AdminCommand::GrantPermission { role, permission } => {
                 let permissions = listed.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
                 let loses =
                     |old: &Permission| ![old.kind, PermissionKind::ReadWrite].contains(&permission.kind);
@@ -127,13 +127,13 @@ impl Users {
                 permissions.sort_by(|one, other| one.key.cmp(&other.key));
                 return Ok(true);
             }
-            AuthCommand::RevokePermission { role, key, .. } => {
+            AdminCommand::RevokePermission { role, key, .. } => {
                 let permissions = listed.roles.get_mut(role).ok_or(AuthError::RoleNotFound)?;
                 let place = permissions.iter().position(|old| old.key == key);
                 permissions.remove(place.ok_or(AuthError::PermissionNotGranted)?);
                 self.narrowed.extend(holders(role));
             }
-            AuthCommand::AddToken(token) => {
+            AdminCommand::AddToken(token) => {
                 listed.users.get(&token.user).ok_or(AuthError::UserNotFound)?;
                 if listed
                     .tokens
@@ -145,29 +145,29 @@ impl Users {
                 self.token_added.insert(token.name.clone(), next);
                 self.token_expires.insert(token.name.clone(), token.expires);
             }
-            AuthCommand::RevokeToken(name) => {
+            AdminCommand::RevokeToken(name) => {
                 drop(listed.tokens.remove(name).ok_or(AuthError::TokenNotFound)?)
             }
-            AuthCommand::SetPublic(public) if *public == before.public => {}
-            AuthCommand::SetPublic(public) => (listed.public, self.public_set) = (public.clone(), next),
+            AdminCommand::SetPublic(public) if *public == before.public => {}
+            AdminCommand::SetPublic(public) => (listed.public, self.public_set) = (public.clone(), next),
             // The tenants import only users without passwords.
-            AuthCommand::Import(import) => {
+            AdminCommand::Import(import) => {
                 for imported in &import.users {
                     let (name, password) = (imported.name.clone(), imported.password.clone());
                     if !before.users.contains_key(&name) {
-                        self.execute(&AuthCommand::AddUser { name, password }, now_us)?;
+                        self.execute(&AdminCommand::AddUser { name, password }, now_us)?;
                     }
                     for role in imported.roles.iter().cloned() {
                         let user = imported.name.clone();
-                        self.execute(&AuthCommand::GrantRole { user, role }, now_us)?;
+                        self.execute(&AdminCommand::GrantRole { user, role }, now_us)?;
                     }
                 }
             }
-            AuthCommand::SetLimit(limit) => {
+            AdminCommand::SetLimit(limit) => {
                 let end_us = limit.duration_ms.map(|ms| now_us + ms * 1000);
                 listed.limits.insert(limit.scope.clone(), (limit.clone(), end_us));
             }
-            AuthCommand::RemoveLimit(scope) => {
+            AdminCommand::RemoveLimit(scope) => {
                 drop(listed.limits.remove(scope).ok_or(AuthError::LimitNotFound)?)
             }
             _ => unreachable!("the tenants do not draw {command:?}"),
@@ -240,12 +240,12 @@ impl Model {
             || roles.any(|role| role == ROOT || listed.roles[role].iter().any(covers))
     }
 
-    pub(super) fn change_users(&mut self, command: &AuthCommand) -> Outcome {
+    pub(super) fn change_users(&mut self, command: &AdminCommand) -> Outcome {
         let mut users = self.users.now(&()).cloned().unwrap_or_default();
         let answer = match users.execute(command, self.log_time_us) {
             Err(error) => AuthAnswer::Refused(error),
             Ok(takes_revision) => {
-                if let (AuthCommand::AddToken(new), Some((wall_us, at_us))) = (command, self.wall_time_us)
+                if let (AdminCommand::AddToken(new), Some((wall_us, at_us))) = (command, self.wall_time_us)
                     && self.version >= ClusterVersion::V7
                 {
                     let leader_us = wall_us.saturating_add(self.log_time_us - at_us);
@@ -283,7 +283,7 @@ impl Model {
             .flat_map(|users| &users.listed.limits);
         let due = limits.filter(|(_, (_, end_us))| end_us.is_some_and(|end_us| end_us <= self.log_time_us));
         for scope in due.map(|(scope, _)| scope.clone()).collect::<Vec<_>>() {
-            let _ = self.change_users(&AuthCommand::RemoveLimit(scope));
+            let _ = self.change_users(&AdminCommand::RemoveLimit(scope));
         }
     }
 

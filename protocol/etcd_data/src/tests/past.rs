@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use raftkv_protocol::{AuthCommand, MAX_VALUE_BYTES, Secret};
+use raftkv_protocol::{AdminCommand, MAX_VALUE_BYTES, Secret};
 use serde_json::json;
 
 use super::*;
@@ -269,14 +269,14 @@ fn the_log_has_alarms_checkpoints_and_changes_of_users() {
         },
         Operation::Checkpoint(vec![(LeaseId(7), 30_000)]),
         Operation::ChangeUsers {
-            command: AuthCommand::AddUser {
+            command: AdminCommand::AddUser {
                 name: "older".into(),
                 password: Password::Unset,
             },
             plain_password: Some(Secret("word".into())),
         },
         Operation::ChangeUsers {
-            command: AuthCommand::SetPassword {
+            command: AdminCommand::SetPassword {
                 name: "newer".into(),
                 password: Password::Hash(PasswordHash("$2a$".into())),
             },

@@ -109,7 +109,7 @@ fn renewals_probes_and_administration_have_no_limit() {
         Request::NodeInfo,
         Request::RaiseClusterVersion,
         Request::Auth(Box::new(AuthRequest::Limits)),
-        Request::Write(CheckedCommand::auth(raftkv_protocol::AuthCommand::Disable)),
+        Request::Write(CheckedCommand::auth(raftkv_protocol::AdminCommand::Disable)),
         Request::Lease(LeaseQuery::One(LeaseId(0))),
         get("health"),
         write(&Command::RenewLeases { ids: vec![id] }),

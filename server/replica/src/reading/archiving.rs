@@ -113,7 +113,7 @@ impl SharedState {
             // If the proposal is refused or lost, the next report repeats it.
             let _ = self.propose_own(
                 now,
-                &CheckedCommand::auth(raftkv_protocol::AuthCommand::ExpectArchive(true)),
+                &CheckedCommand::auth(raftkv_protocol::AdminCommand::ExpectArchive(true)),
             );
         }
     }

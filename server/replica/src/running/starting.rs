@@ -242,7 +242,7 @@ fn examine_after(shared: &SharedState, index: Index, out: &mut Outbox) -> Knowle
 }
 
 fn changes_users(entry: &Entry) -> bool {
-    entry.kind == EntryKind::Command && matches!(decode_inner(&entry.payload), Ok(Command::Auth(_)))
+    entry.kind == EntryKind::Command && matches!(decode_inner(&entry.payload), Ok(Command::Admin(_)))
 }
 
 /// The condition of a request; `None`: the log or a leader decides about it, or it shows nothing stored.

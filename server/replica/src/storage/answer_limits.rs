@@ -1,7 +1,7 @@
 //! Keeps the stored answers within their budget (R130). No request is refused for them, because a
 //! delete must work on a full disk, so they are dropped through the log instead.
 
-use raftkv_protocol::{AuthCommand, CheckedCommand, Forgetting};
+use raftkv_protocol::{AdminCommand, CheckedCommand, Forgetting};
 use raftkv_raft::{EntryId, RoleName, Time};
 
 use crate::state::shared::SharedState;
@@ -25,7 +25,7 @@ impl AnswerLimits {
             return;
         }
         // If the proposal is refused, the next poll repeats it.
-        let forget = CheckedCommand::auth(AuthCommand::Forget(Forgetting::Beyond(max_bytes)));
+        let forget = CheckedCommand::auth(AdminCommand::Forget(Forgetting::Beyond(max_bytes)));
         if shared.propose_own(now, &forget).is_ok() {
             self.0 = Some(shared.raft.last());
         }

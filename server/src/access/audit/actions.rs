@@ -4,7 +4,7 @@
 use raftkv_log::membership::Membership;
 use raftkv_protocol::archive::ArchiveRequest;
 use raftkv_protocol::{
-    AuthCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
+    AdminCommand, AuthImport, BackupRequest, ClusterVersion, Command, Force, KeySpan, LOGIN_TOKEN_PREFIX,
     LimitScope, MemberCommand, MemberTableChange, MemberTableRequest, NodeName, Password, Permission,
     PermissionKind, Placement, Promotion, ROOT, Request, decode_inner,
 };
@@ -86,7 +86,7 @@ impl Action {
 
 fn of_command(command: &[u8]) -> Option<Action> {
     match decode_inner(command).ok()? {
-        Command::Auth(change) => Some(of_administration(&change)),
+        Command::Admin(change) => Some(of_administration(&change)),
         Command::Compact { oldest } | Command::KeepHistoryFrom { oldest } => {
             Some(Action::new("compact history").with(format!("before revision {oldest}")))
         }
@@ -94,43 +94,45 @@ fn of_command(command: &[u8]) -> Option<Action> {
     }
 }
 
-fn of_administration(change: &AuthCommand) -> Action {
+fn of_administration(change: &AdminCommand) -> Action {
     let login = |password: &Password| match password {
         Password::Hash(_) => "with a password",
         Password::Never | Password::Unset => "without a password",
     };
     match change {
-        AuthCommand::Enable(_) => Action::new("enable authentication"),
-        AuthCommand::RenewKey(_) => Action::new("renew key of login tokens"),
-        AuthCommand::Disable => Action::new("disable authentication"),
-        AuthCommand::AddUser { name, password } => Action::on("add user", name).with(login(password)),
-        AuthCommand::DeleteUser(name) => Action::on("delete user", name),
-        AuthCommand::SetPassword { name, password } => Action::on("set password", name).with(login(password)),
-        AuthCommand::GrantRole { user, role } => Action::on("grant role", user).with(role),
-        AuthCommand::RevokeRole { user, role } => Action::on("revoke role", user).with(role),
-        AuthCommand::AddRole(name) => Action::on("add role", name),
-        AuthCommand::DeleteRole(name) => Action::on("delete role", name),
-        AuthCommand::GrantPermission { role, permission } => {
+        AdminCommand::Enable(_) => Action::new("enable authentication"),
+        AdminCommand::RenewKey(_) => Action::new("renew key of login tokens"),
+        AdminCommand::Disable => Action::new("disable authentication"),
+        AdminCommand::AddUser { name, password } => Action::on("add user", name).with(login(password)),
+        AdminCommand::DeleteUser(name) => Action::on("delete user", name),
+        AdminCommand::SetPassword { name, password } => {
+            Action::on("set password", name).with(login(password))
+        }
+        AdminCommand::GrantRole { user, role } => Action::on("grant role", user).with(role),
+        AdminCommand::RevokeRole { user, role } => Action::on("revoke role", user).with(role),
+        AdminCommand::AddRole(name) => Action::on("add role", name),
+        AdminCommand::DeleteRole(name) => Action::on("delete role", name),
+        AdminCommand::GrantPermission { role, permission } => {
             Action::on("grant permission", role).with(granted(permission))
         }
-        AuthCommand::RevokePermission { role, key, end } => {
+        AdminCommand::RevokePermission { role, key, end } => {
             let (kind, key, end) = (PermissionKind::Read, key.clone(), end.clone());
             Action::on("revoke permission", role).with(keys(&Permission { kind, key, end }))
         }
-        AuthCommand::AddToken(token) => {
+        AdminCommand::AddToken(token) => {
             Action::on("add token", &token.name).with(format!("user {}", token.user))
         }
-        AuthCommand::RevokeToken(name) => Action::on("revoke token", name),
-        AuthCommand::SetPublic(public) => Action::new("set public keys").with(list(public.iter().map(keys))),
-        AuthCommand::Import(import) => Action::new("import users").with(imported(import)),
-        AuthCommand::SetLimit(limit) => {
+        AdminCommand::RevokeToken(name) => Action::on("revoke token", name),
+        AdminCommand::SetPublic(public) => Action::new("set public keys").with(list(public.iter().map(keys))),
+        AdminCommand::Import(import) => Action::new("import users").with(imported(import)),
+        AdminCommand::SetLimit(limit) => {
             let time = limit.duration_ms.map(|ms| format!(", for {ms} ms"));
             Action::of_limit("set limit", &limit.scope).with(limit.rates() + &time.unwrap_or_default())
         }
-        AuthCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
-        AuthCommand::ExpectArchive(true) => Action::new("expect archive"),
-        AuthCommand::ExpectArchive(false) => Action::new("forget archive"),
-        AuthCommand::Forget(_) => Action::new("drop idempotency keys"),
+        AdminCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
+        AdminCommand::ExpectArchive(true) => Action::new("expect archive"),
+        AdminCommand::ExpectArchive(false) => Action::new("forget archive"),
+        AdminCommand::Forget(_) => Action::new("drop idempotency keys"),
     }
 }
 

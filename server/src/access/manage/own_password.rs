@@ -1,12 +1,12 @@
 //! The change of a user's own password.
 //!
-//! The node checks the current password, and proposes an ordinary [`AuthCommand::SetPassword`] under the guard of the
+//! The node checks the current password, and proposes an ordinary [`AdminCommand::SetPassword`] under the guard of the
 //! user. A new password and the deletion of the user both outdate that guard, so the state machine refuses the
 //! command after either.
 
 use raftkv_node::rights::Need;
 use raftkv_protocol::{
-    AuthAnswer, AuthCommand, AuthError, ErrorCode, Failure, Guard, Header, MAX_PASSWORD_BYTES, Password,
+    AdminCommand, AuthAnswer, AuthError, ErrorCode, Failure, Guard, Header, MAX_PASSWORD_BYTES, Password,
     Secret,
 };
 
@@ -43,7 +43,7 @@ impl Login {
             .await
             .inspect_err(|failure| audit::failed_login(self.caller(), Some(&name), &failure.message))?;
         let password = self.hashed(Some(new)).await?;
-        let command = AuthCommand::SetPassword { name, password };
+        let command = AdminCommand::SetPassword { name, password };
         self.unrestricted().propose(node, command).await
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftkv_etcd::messages::{RequestOp, TxnRequest};
 use raftkv_etcd_data::{Alarm, LogEntry, Operation};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthError, CheckedCommand, Command, ErrorCode, KeySpan, LeaseId,
+    AdminCommand, Answer, AuthAnswer, AuthError, CheckedCommand, Command, ErrorCode, KeySpan, LeaseId,
     MAX_TTL_MS, Password, PasswordHash, RangeRequest, Request, Revision, Secret, Txn,
 };
 use raftkv_store::{AuthState, Outcome, Store};
@@ -62,7 +62,7 @@ impl Replayer {
                 change_of_users(entry, target.store().auth(), enabling()?, None)
             }
             Operation::SwitchAuth { .. } => {
-                change_of_users(entry, target.store().auth(), AuthCommand::Disable, None)
+                change_of_users(entry, target.store().auth(), AdminCommand::Disable, None)
             }
             Operation::ChangeUsers {
                 command,
@@ -182,13 +182,13 @@ fn may_read(grants: &Grants, txn: &TxnRequest) -> bool {
 fn change_of_users(
     entry: &LogEntry,
     auth: &AuthState,
-    mut command: AuthCommand,
+    mut command: AdminCommand,
     plain: Option<&Secret>,
 ) -> Verdict {
     if auth.is_enabled() && !is_administrator(auth, entry) {
         return Verdict::Skip;
     }
-    if let AuthCommand::AddUser { name, password } | AuthCommand::SetPassword { name, password } =
+    if let AdminCommand::AddUser { name, password } | AdminCommand::SetPassword { name, password } =
         &mut command
     {
         if auth

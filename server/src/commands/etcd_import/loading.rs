@@ -13,7 +13,7 @@ use raftkv_log::disk::RealDisk;
 use raftkv_log::membership::{MemberTable, Membership};
 use raftkv_node::recovery::{Loader, StateFiles};
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, AuthImport, CheckedCommand, Command, ErrorCode, Guard, Hold,
+    AdminCommand, Answer, AuthAnswer, AuthImport, CheckedCommand, Command, ErrorCode, Guard, Hold,
     ImportedUser, LeaseId, Limits, Member, Replay, Revision, Role, SigningKey,
 };
 use raftkv_store::base::{CompactionStep, LsmBase};
@@ -207,7 +207,7 @@ impl Source {
         let has_any = !users.users.is_empty() || !users.roles.is_empty();
         if has_any
             && target
-                .attempt(CheckedCommand::auth(AuthCommand::Import(users.clone())))?
+                .attempt(CheckedCommand::auth(AdminCommand::Import(users.clone())))?
                 .is_some()
         {
             load_users_singly(&users, target)?;
@@ -274,7 +274,7 @@ fn load_longest(
     let mut attempt = |count| {
         let mut import = AuthImport::default();
         fill(&mut import, count);
-        target.attempt(CheckedCommand::auth(AuthCommand::Import(import)))
+        target.attempt(CheckedCommand::auth(AdminCommand::Import(import)))
     };
     let Some(cause) = attempt(count)? else {
         return Ok(());
@@ -297,10 +297,10 @@ fn load_longest(
 }
 
 /// The command that enables authentication with a new key.
-pub(super) fn enabling() -> Result<AuthCommand, ServerError> {
+pub(super) fn enabling() -> Result<AdminCommand, ServerError> {
     let mut key = [0; 32];
     getrandom::fill(&mut key).map_err(ServerError::Randomness)?;
-    Ok(AuthCommand::Enable(SigningKey(key)))
+    Ok(AdminCommand::Enable(SigningKey(key)))
 }
 
 /// Hashes the data that all members at one position of the log must have. History, the times of leases and the

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, AuthCommand, Branch, Command, Condition, Dialect, KeySpan, LeaseId, Once, Revision, SessionId,
+    AdminCommand, Answer, Branch, Command, Condition, Dialect, KeySpan, LeaseId, Once, Revision, SessionId,
     Txn, TxnResult,
 };
 use raftkv_raft::simulation::mark;
@@ -66,8 +66,8 @@ impl Store {
                 idempotency_key,
                 command,
             } => self.execute_once(entry, idempotency_key, command),
-            Command::Auth(ref change) => Some(Ok(match **change {
-                AuthCommand::Forget(forgetting) => self.forget(forgetting),
+            Command::Admin(ref change) => Some(Ok(match **change {
+                AdminCommand::Forget(forgetting) => self.forget(forgetting),
                 // The table of users also stores the rate limits, and whether there is an archive.
                 _ => tables.auth.change_auth(change, context),
             })),

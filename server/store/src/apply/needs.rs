@@ -35,7 +35,7 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         | Command::OpenSessionAs { .. }
         | Command::RenewSession { .. }
         | Command::CloseSession { .. }
-        | Command::Auth(_)
+        | Command::Admin(_)
         // The records to hash are read on another thread, and no command depends on the result.
         | Command::Scrub { .. } => {}
         Command::Put { key, .. } | Command::Delete { key, .. } => tell(Keys::One(key), Need::Record),

@@ -155,7 +155,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
             return Verdict::Decided;
         };
         let is_unknown = !store.rules.has_command(&command);
-        if matches!(*inner(&command), Command::Auth(_))
+        if matches!(*inner(&command), Command::Admin(_))
             && (is_unknown || self.doubts.users != Users::All || self.doubts.has_lost_sessions)
         {
             self.doubts.users = Users::Unknown;
@@ -238,7 +238,7 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
     fn give_up(&mut self, store: &Store, entry: &Entry, command: &Command<'_>) {
         self.doubts.undecided(&entry.stamp, command);
         match *inner(command) {
-            Command::Auth(_) => self.doubts.users = Users::Unknown,
+            Command::Admin(_) => self.doubts.users = Users::Unknown,
             Command::RevokeLease { .. } | Command::RenewLeases { .. } => {
                 let leases = command.used_leases().into_iter();
                 for key in leases.flat_map(|id| store.tables.leases.keys_from(id, &[])) {

@@ -25,7 +25,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, KeySpan, Owner, Password, Permission, ROOT, SigningKey, StoredToken,
+    AdminCommand, Answer, AuthAnswer, KeySpan, Owner, Password, Permission, ROOT, SigningKey, StoredToken,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -364,7 +364,7 @@ impl Tables {
 
 impl AuthTable {
     /// Applies a change completely, or not at all.
-    pub(crate) fn change_auth(&mut self, command: &AuthCommand, context: &mut Context<'_>) -> Answer {
+    pub(crate) fn change_auth(&mut self, command: &AdminCommand, context: &mut Context<'_>) -> Answer {
         let answer = match changes::execute(&self.state, command, context) {
             Err(error) => AuthAnswer::Refused(error),
             Ok((state, rows)) => {

@@ -55,7 +55,7 @@ impl HoldTable {
                 | Command::RenewSession { .. }
                 | Command::CloseSession { .. },
             )
-            | (Some(Hold::Replay), Command::Auth(_) | Command::Compact { .. }) => Ok(()),
+            | (Some(Hold::Replay), Command::Admin(_) | Command::Compact { .. }) => Ok(()),
             (Some(hold), _) => Err(Failure::new(ErrorCode::NotServing, explanation(hold))),
         }
     }

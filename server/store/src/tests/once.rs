@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use raftkv_protocol::{
-    Answer, AuthAnswer, AuthCommand, CheckedCommand, ClusterVersion, Command, Condition, ErrorCode,
+    AdminCommand, Answer, AuthAnswer, CheckedCommand, ClusterVersion, Command, Condition, ErrorCode,
     Forgetting, Holdings, KeyTerms, Keys, Limits, Once, Op, Owner, Previous, SessionId, Shape, Txn,
 };
 use raftkv_raft::{Entry, EntryKind};
@@ -304,7 +304,7 @@ fn write_on(
 
 /// Returns the number of the dropped keys, and whether more remain.
 fn forget(a: &mut Applier, forgetting: Forgetting) -> (u64, bool) {
-    let answer = a.apply_checked(0, &CheckedCommand::auth(AuthCommand::Forget(forgetting)));
+    let answer = a.apply_checked(0, &CheckedCommand::auth(AdminCommand::Forget(forgetting)));
     match answer.unwrap().unwrap() {
         Answer::Auth(answer) => match *answer {
             AuthAnswer::Holdings(Holdings::Forgotten { keys, has_more }) => (keys, has_more),

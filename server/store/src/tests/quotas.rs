@@ -1,7 +1,7 @@
 //! Leases and sessions are charged to their clients.
 
 use raftkv_protocol::{
-    AuthCommand, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Holdings, HoldingsQuestion,
+    AdminCommand, CheckedCommand, ClusterVersion, Command, ErrorCode, Guard, Holdings, HoldingsQuestion,
     LeaseId, Lifetime, Limits, Op, Owner, Password, Permission, PermissionKind, Previous, ROOT, SessionId,
     SigningKey, Txn,
 };
@@ -31,7 +31,7 @@ fn with_users(rules: &'static Rules) -> Applier {
     let mut a = Applier::new();
     a.raise_to(rules.version);
     a.store.rules = rules;
-    let add = |name: &str| AuthCommand::AddUser {
+    let add = |name: &str| AdminCommand::AddUser {
         name: name.to_owned(),
         password: Password::Never,
     };
@@ -40,7 +40,7 @@ fn with_users(rules: &'static Rules) -> Applier {
         add("guest"),
         add("billing"),
         add(ROOT),
-        AuthCommand::GrantRole { user, role },
+        AdminCommand::GrantRole { user, role },
     ] {
         a.apply_checked(0, &CheckedCommand::auth(change));
     }
@@ -238,7 +238,7 @@ fn a_user_may_use_a_lease_if_its_roles_together_cover_all_keys() {
         keys.iter().for_each(|key| assert_eq!(attach(&mut a, key), None));
         let (mut changes, mut granted) = (Vec::new(), Vec::new());
         for role in ["one", "two", "three"].map(str::to_owned) {
-            changes.push(AuthCommand::AddRole(role.clone()));
+            changes.push(AdminCommand::AddRole(role.clone()));
             for from in [(); 3].map(|()| rng.u8(b'a'..=b'l')) {
                 let permission = Permission {
                     kind: PermissionKind::ReadWrite,
@@ -246,19 +246,19 @@ fn a_user_may_use_a_lease_if_its_roles_together_cover_all_keys() {
                     end: vec![from + rng.u8(1..4)].into(),
                 };
                 granted.push(permission.span());
-                changes.push(AuthCommand::GrantPermission {
+                changes.push(AdminCommand::GrantPermission {
                     role: role.clone(),
                     permission,
                 });
             }
-            changes.push(AuthCommand::GrantRole {
+            changes.push(AdminCommand::GrantRole {
                 user: "guest".to_owned(),
                 role,
             });
         }
         for change in changes
             .into_iter()
-            .chain([AuthCommand::Enable(SigningKey([1; 32]))])
+            .chain([AdminCommand::Enable(SigningKey([1; 32]))])
         {
             a.apply_checked(0, &CheckedCommand::auth(change));
         }

@@ -25,7 +25,7 @@ impl Undecided {
         self.entry.kind == EntryKind::Command
             && !matches!(
                 decode_command(&self.entry.payload),
-                Ok(Command::RenewLeases { .. } | Command::KeepHistoryFrom { .. } | Command::Auth(_))
+                Ok(Command::RenewLeases { .. } | Command::KeepHistoryFrom { .. } | Command::Admin(_))
             )
     }
 }

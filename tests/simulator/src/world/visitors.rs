@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use fastrand::Rng;
 use raftkv_node::rights::{Edition, Need, Needs, Rights};
 use raftkv_protocol::{
-    Answer, At, AuthCommand, CheckedCommand, Consistency, Guard, KeySpan, RangeRequest, Request, Response,
+    AdminCommand, Answer, At, CheckedCommand, Consistency, Guard, KeySpan, RangeRequest, Request, Response,
     Revision, WatchRequest, WatchStart,
 };
 use raftkv_raft::Stamp;
@@ -90,8 +90,8 @@ fn rights(edition: &Edition, name: Option<&str>) -> Rights {
 /// Draws a change of users. Half of them turn authentication on or off.
 fn draw_change(rng: &mut Rng) -> Request {
     Request::Write(match rng.u32(..4) {
-        0 => CheckedCommand::auth(AuthCommand::Enable(LOGIN_KEY)),
-        1 => CheckedCommand::auth(AuthCommand::Disable),
+        0 => CheckedCommand::auth(AdminCommand::Enable(LOGIN_KEY)),
+        1 => CheckedCommand::auth(AdminCommand::Disable),
         _ => users::change(rng.u32(..)),
     })
 }

@@ -6,7 +6,7 @@ use raftkv_protocol::archive::{
     ArchiveRequest, ArchivedChange, ChangeCursor, ChangePage, ChangesRequest, Present, Source,
 };
 use raftkv_protocol::{
-    Answer, ArchivedLease, AuthCommand, BackupRequest, CheckedCommand, ClusterId, Command, ErrorCode,
+    AdminCommand, Answer, ArchivedLease, BackupRequest, CheckedCommand, ClusterId, Command, ErrorCode,
     LeaseId, Lifetime, Op, OwnedPage, Previous, Request, Revision, Txn,
 };
 use raftkv_replica::{Input, ReplicaSettings, WarningKind};
@@ -233,7 +233,7 @@ fn a_silent_archiver_is_reported_across_restarts_until_it_is_forgotten() {
     (0..3).for_each(|machine| cluster.kill(machine));
     (0..3).for_each(|machine| cluster.start(machine));
     assert_eq!(stale(&mut cluster, 70), [0, 1, 2]);
-    let forget = CheckedCommand::auth(AuthCommand::ExpectArchive(false));
+    let forget = CheckedCommand::auth(AdminCommand::ExpectArchive(false));
     done(&mut cluster, Request::Write(forget));
     assert!(stale(&mut cluster, 1).is_empty());
 }

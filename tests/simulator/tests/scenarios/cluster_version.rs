@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftkv_protocol::{
-    AuthCommand, CheckedCommand, Command, ErrorCode, LeaseId, LimitScope, Limits, MembershipMessage,
+    AdminCommand, CheckedCommand, Command, ErrorCode, LeaseId, LimitScope, Limits, MembershipMessage,
     PeerMessage, RateLimit, Request,
 };
 
@@ -93,14 +93,14 @@ fn a_rate_limit_is_refused_until_the_raise_and_ends_everywhere_without_another_w
     let mut cluster = with_old_builds(&[2]);
     let mut limit = RateLimit::new(LimitScope::User("batch".into()));
     (limit.calls_per_second, limit.duration_ms) = (Some(1), Some(5000));
-    let set = || Request::Write(CheckedCommand::auth(AuthCommand::SetLimit(limit.clone())));
+    let set = || Request::Write(CheckedCommand::auth(AdminCommand::SetLimit(limit.clone())));
     for machine in [0, 1] {
         let failure = cluster.call(machine, set()).outcome.unwrap_err();
         assert_eq!(failure.code, ErrorCode::BadRequest);
         assert!(failure.message.contains("needs cluster version 3"), "{failure}");
     }
     assert_eq!(
-        cluster.logged(0, |command| matches!(command, Command::Auth(_))),
+        cluster.logged(0, |command| matches!(command, Command::Admin(_))),
         0
     );
     cluster.set_old_builds(&[]);

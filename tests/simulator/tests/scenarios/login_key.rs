@@ -1,6 +1,6 @@
 //! The key of login tokens in backups, and its renewal.
 
-use raftkv_protocol::{Answer, AuthCommand, BackupRequest, Request, SigningKey};
+use raftkv_protocol::{AdminCommand, Answer, BackupRequest, Request, SigningKey};
 use raftkv_store::snapshot::Contents;
 
 use super::steps::{Cluster, KEY, Moves, change_auth, code, enable_users, put};
@@ -43,10 +43,10 @@ fn only_a_member_gets_the_key_in_a_backup() {
 fn a_renewal_neither_replaces_a_private_key_nor_enables_authentication() {
     let mut cluster = with_users(2);
     for expected in [Some(&KEY), None] {
-        change_auth(&mut cluster, AuthCommand::RenewKey(SigningKey([8; 32])));
+        change_auth(&mut cluster, AdminCommand::RenewKey(SigningKey([8; 32])));
         cluster.run_for(std::time::Duration::from_secs(1));
         let users = cluster.node(0).store().unwrap().auth();
         assert_eq!((users.signing_key(), users.has_exposed_key()), (expected, false));
-        change_auth(&mut cluster, AuthCommand::Disable);
+        change_auth(&mut cluster, AdminCommand::Disable);
     }
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftkv_node::rights::{Edition, Need};
 use raftkv_protocol::{
-    Answer, AuthCommand, AuthImport, CheckedCommand, Consistency, ErrorCode, Guard, ImportedUser, KeySpan,
+    AdminCommand, Answer, AuthImport, CheckedCommand, Consistency, ErrorCode, Guard, ImportedUser, KeySpan,
     MemberTableRequest, Password, Permission, PermissionKind, ROOT, Request, Revision, SigningKey,
     WatchRequest, WatchStart,
 };
@@ -20,28 +20,28 @@ fn with_secret(seed: u64) -> (Cluster, usize) {
     (cluster, leader)
 }
 
-fn changing(command: AuthCommand) -> Request {
+fn changing(command: AdminCommand) -> Request {
     let mut command = CheckedCommand::auth(command);
     command.set_guard(&Guard::Node);
     Request::Write(command)
 }
 
-fn change(cluster: &mut Cluster, leader: usize, command: AuthCommand) {
+fn change(cluster: &mut Cluster, leader: usize, command: AdminCommand) {
     assert_eq!(code(&cluster.call(leader, changing(command))), None);
 }
 
-fn add(name: &str) -> AuthCommand {
+fn add(name: &str) -> AdminCommand {
     let mut import = AuthImport::default();
     import.users = vec![ImportedUser {
         name: name.to_owned(),
         password: Password::Unset,
         roles: vec![ROOT.to_owned()],
     }];
-    AuthCommand::Import(import)
+    AdminCommand::Import(import)
 }
 
-fn enable() -> AuthCommand {
-    AuthCommand::Enable(SigningKey([1; 32]))
+fn enable() -> AdminCommand {
+    AdminCommand::Enable(SigningKey([1; 32]))
 }
 
 fn restart_alone(cluster: &mut Cluster, machine: usize) {
@@ -111,7 +111,7 @@ fn r79_a_node_without_a_leader_serves_local_reads_unless_root_exists() {
 fn r80_each_change_of_users_is_a_new_edition() {
     let (mut cluster, leader) = with_secret(903);
     let mut edition = Edition::default();
-    for (number, command) in (1..).zip([add(ROOT), enable(), AuthCommand::Disable]) {
+    for (number, command) in (1..).zip([add(ROOT), enable(), AdminCommand::Disable]) {
         change(&mut cluster, leader, command);
         edition = edition.after_poll(cluster.node(leader), cluster.now).unwrap();
         assert_eq!(edition.number(), number);
@@ -128,17 +128,17 @@ fn r80_a_page_of_a_stream_depends_only_on_its_keys_and_its_login() {
     let mut commands = vec![
         add(ROOT),
         enable(),
-        AuthCommand::AddRole(role()),
-        AuthCommand::AddUser {
+        AdminCommand::AddRole(role()),
+        AdminCommand::AddUser {
             name: name(),
             password: password.clone(),
         },
-        AuthCommand::GrantRole {
+        AdminCommand::GrantRole {
             user: name(),
             role: role(),
         },
     ];
-    commands.extend([b"a", b"c"].map(|prefix| AuthCommand::GrantPermission {
+    commands.extend([b"a", b"c"].map(|prefix| AdminCommand::GrantPermission {
         role: role(),
         permission: read(prefix),
     }));
@@ -159,11 +159,11 @@ fn r80_a_page_of_a_stream_depends_only_on_its_keys_and_its_login() {
     change(
         &mut cluster,
         leader,
-        AuthCommand::RevokePermission { role, key, end },
+        AdminCommand::RevokePermission { role, key, end },
     );
     assert_eq!(confirmed(&cluster), [true, false]);
     let name = name();
-    change(&mut cluster, leader, AuthCommand::SetPassword { name, password });
+    change(&mut cluster, leader, AdminCommand::SetPassword { name, password });
     assert_eq!(confirmed(&cluster), [false, false]);
 }
 

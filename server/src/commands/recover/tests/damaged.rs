@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use raftkv_protocol::{
-    AuthCommand, ClusterVersion, Compare, Guard, Keys, LeaseId, Lifetime, Op, Password, Previous, ROOT,
+    AdminCommand, ClusterVersion, Compare, Guard, Keys, LeaseId, Lifetime, Op, Password, Previous, ROOT,
     Relation, SigningKey, Test, Txn,
 };
 use raftkv_store::{AuthState, record_in};
@@ -118,7 +118,7 @@ impl Node {
         self.log.take().unwrap().mark().unwrap();
     }
 
-    pub(super) fn change_users(&mut self, command: AuthCommand) {
+    pub(super) fn change_users(&mut self, command: AdminCommand) {
         self.push(CheckedCommand::auth(command));
         self.sync();
     }
@@ -127,11 +127,11 @@ impl Node {
     pub(super) fn add_users(&mut self) {
         for name in [ROOT, "alice", "bob"] {
             let (name, password) = (name.to_owned(), Password::Never);
-            self.change_users(AuthCommand::AddUser { name, password });
+            self.change_users(AdminCommand::AddUser { name, password });
         }
         let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
-        self.change_users(AuthCommand::GrantRole { user, role });
-        self.change_users(AuthCommand::Enable(SigningKey([1; 32])));
+        self.change_users(AdminCommand::GrantRole { user, role });
+        self.change_users(AdminCommand::Enable(SigningKey([1; 32])));
         self.has_users = true;
     }
 

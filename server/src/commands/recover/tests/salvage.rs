@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use raftkv_protocol::{AuthCommand, Guard, Password, ROOT};
+use raftkv_protocol::{AdminCommand, Guard, Password, ROOT};
 
 use super::damaged::{Found, Node, copy_of, files_in};
 use super::*;
@@ -184,7 +184,7 @@ fn a_damaged_block_of_users_brings_back_no_deleted_one() {
     let name = |number: u64| format!("user {number:03} {}", text(number, 100));
     let add = |node: &mut Node, number| {
         let (name, password) = (name(number), Password::Never);
-        node.change_users(AuthCommand::AddUser { name, password });
+        node.change_users(AdminCommand::AddUser { name, password });
     };
     let mut node = Node::new();
     node.add_users();
@@ -193,7 +193,7 @@ fn a_damaged_block_of_users_brings_back_no_deleted_one() {
     (0..120)
         .filter(|number| *number != 60)
         .for_each(|number| add(&mut node, number));
-    node.change_users(AuthCommand::DeleteUser(name(60)));
+    node.change_users(AdminCommand::DeleteUser(name(60)));
     flush_and_cut(&mut node, 1);
     let found = salvaged_after(&mut node, "tables/1", &text(60, 100));
     assert!(
@@ -213,7 +213,7 @@ fn the_doubtful_values_have_the_last_write_of_a_lost_user() {
     node.add_users();
     for number in 0..120 {
         let (name, password) = (name(number), Password::Never);
-        node.change_users(AuthCommand::AddUser { name, password });
+        node.change_users(AdminCommand::AddUser { name, password });
     }
     flush_and_cut(&mut node, 0);
     node.guard = Guard::User {
@@ -251,7 +251,7 @@ fn a_lost_switch_of_authentication_locks_the_store() {
 fn a_lost_entry_locks_a_store_only_if_it_can_have_changed_rights() {
     let mut node = with_large_values();
     node.add_users();
-    node.change_users(AuthCommand::DeleteUser("bob".to_owned()));
+    node.change_users(AdminCommand::DeleteUser("bob".to_owned()));
     assert_locked(&salvaged_after(&mut node, "raftlog", "bob"));
 
     let mut node = with_large_values();
@@ -340,7 +340,7 @@ fn random_node(seed: u64, random: &mut fastrand::Rng) -> Node {
     for (flush, writes) in [300, 200, 80, 80].into_iter().enumerate() {
         node.write_some(random, writes);
         if node.has_users && flush == 2 {
-            node.change_users(AuthCommand::DeleteUser("bob".to_owned()));
+            node.change_users(AdminCommand::DeleteUser("bob".to_owned()));
         }
         node.flush(flush == 1);
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftkv_protocol::{
-    AuthCommand, AuthError, AuthImport, MAX_AUTH_NAME_BYTES, Owner, Password, Permission, PermissionKind,
+    AdminCommand, AuthError, AuthImport, MAX_AUTH_NAME_BYTES, Owner, Password, Permission, PermissionKind,
     ROOT, SigningKey, StoredToken,
 };
 
@@ -16,7 +16,7 @@ type Done = Result<(), AuthError>;
 /// Returns the state after a command, and the rows that differ.
 pub(super) fn execute(
     before: &AuthState,
-    command: &AuthCommand,
+    command: &AdminCommand,
     context: &Context<'_>,
 ) -> Result<(AuthState, Rows), AuthError> {
     let mut draft = Draft {
@@ -26,7 +26,7 @@ pub(super) fn execute(
         context,
     };
     draft.execute(command)?;
-    if !draft.rows.is_empty() && !matches!(command, AuthCommand::Enable(_)) {
+    if !draft.rows.is_empty() && !matches!(command, AdminCommand::Enable(_)) {
         draft.change_settings(|settings| settings.changes += 1);
         assert_eq!(
             draft.state.revision(),
@@ -64,35 +64,35 @@ struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    fn execute(&mut self, command: &AuthCommand) -> Done {
+    fn execute(&mut self, command: &AdminCommand) -> Done {
         match command {
-            AuthCommand::Enable(key) => self.enable(key),
-            AuthCommand::Disable => {
+            AdminCommand::Enable(key) => self.enable(key),
+            AdminCommand::Disable => {
                 if self.state.is_enabled() {
                     self.change_settings(|settings| (settings.key, settings.is_key_private) = (None, false));
                 }
                 Ok(())
             }
-            AuthCommand::RenewKey(key) => {
+            AdminCommand::RenewKey(key) => {
                 if self.state.has_exposed_key() {
                     self.set_key(key);
                 }
                 Ok(())
             }
-            AuthCommand::AddUser { name, password } => self.add_user(name, password),
-            AuthCommand::DeleteUser(name) => self.delete_user(name),
-            AuthCommand::SetPassword { name, password } => self.set_password(name, password),
-            AuthCommand::GrantRole { user, role } => self.grant_role(user, role),
-            AuthCommand::RevokeRole { user, role } => self.revoke_role(user, role),
-            AuthCommand::AddRole(name) => self.add_role(name),
-            AuthCommand::DeleteRole(name) => self.delete_role(name),
-            AuthCommand::GrantPermission { role, permission } => {
+            AdminCommand::AddUser { name, password } => self.add_user(name, password),
+            AdminCommand::DeleteUser(name) => self.delete_user(name),
+            AdminCommand::SetPassword { name, password } => self.set_password(name, password),
+            AdminCommand::GrantRole { user, role } => self.grant_role(user, role),
+            AdminCommand::RevokeRole { user, role } => self.revoke_role(user, role),
+            AdminCommand::AddRole(name) => self.add_role(name),
+            AdminCommand::DeleteRole(name) => self.delete_role(name),
+            AdminCommand::GrantPermission { role, permission } => {
                 check_permission(permission)?;
                 let mut permissions = self.role(role)?;
                 insert(&mut permissions, permission);
                 self.set_permissions(role, permissions)
             }
-            AuthCommand::RevokePermission { role, key, end } => {
+            AdminCommand::RevokePermission { role, key, end } => {
                 let mut permissions = self.role(role)?;
                 let place = permissions
                     .iter()
@@ -100,8 +100,10 @@ impl Draft<'_> {
                 permissions.remove(place.ok_or(AuthError::PermissionNotGranted)?);
                 self.set_permissions(role, permissions)
             }
-            AuthCommand::AddToken(token) => self.add_token(token).map(|()| self.delete_expired_tokens(token)),
-            AuthCommand::RevokeToken(name) => {
+            AdminCommand::AddToken(token) => {
+                self.add_token(token).map(|()| self.delete_expired_tokens(token))
+            }
+            AdminCommand::RevokeToken(name) => {
                 let hash = *self
                     .state
                     .token_hashes
@@ -110,24 +112,24 @@ impl Draft<'_> {
                 self.put_token(hash, None);
                 Ok(())
             }
-            AuthCommand::SetPublic(permissions) => self.set_public(permissions),
-            AuthCommand::Import(import) => self.import(import),
-            AuthCommand::SetLimit(limit) => {
+            AdminCommand::SetPublic(permissions) => self.set_public(permissions),
+            AdminCommand::Import(import) => self.import(import),
+            AdminCommand::SetLimit(limit) => {
                 let limits = self.state.limits_with(limit, self.context);
                 limits.map(|limits| self.put_limits(limits))
             }
-            AuthCommand::RemoveLimit(scope) => self
+            AdminCommand::RemoveLimit(scope) => self
                 .state
                 .limits_without(scope)
                 .map(|limits| self.put_limits(limits)),
-            &AuthCommand::ExpectArchive(expects) => {
+            &AdminCommand::ExpectArchive(expects) => {
                 if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
                     let Row { key, value } = self.state.archive_row();
                     self.rows.insert(key, value);
                 }
                 Ok(())
             }
-            AuthCommand::Forget(_) => unreachable!("the command is not for this table"),
+            AdminCommand::Forget(_) => unreachable!("the command is not for this table"),
         }
     }
 

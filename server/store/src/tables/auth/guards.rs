@@ -166,7 +166,7 @@ fn has_only_keys_in(table: &Leases, id: LeaseId, lists: &[&[KeySpan]]) -> bool {
 
 /// Returns false for the leader's own commands.
 fn needs_guard(command: &Command<'_>) -> bool {
-    if let Command::Auth(change) = command {
+    if let Command::Admin(change) = command {
         return !change.is_of_the_leader();
     }
     !matches!(

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raftkv_protocol::{
-    AuthCommand, AuthError, LimitScope, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES, MAX_TTL_MS, RateLimit,
+    AdminCommand, AuthError, LimitScope, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES, MAX_TTL_MS, RateLimit,
 };
 use raftkv_raft::simulation::mark;
 use serde::{Deserialize, Serialize};
@@ -94,7 +94,7 @@ impl AuthTable {
             let limits = Arc::clone(&self.state.limits);
             for stored in limits.iter().filter(|stored| is_due(stored.deadline_us)) {
                 mark("rate limit expired");
-                self.change_auth(&AuthCommand::RemoveLimit(stored.limit.scope.clone()), context);
+                self.change_auth(&AdminCommand::RemoveLimit(stored.limit.scope.clone()), context);
             }
         }
     }

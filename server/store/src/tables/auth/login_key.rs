@@ -2,7 +2,7 @@
 //!
 //! The backups and archives of clients get a placeholder for the key, and a restore sets a new one. Members of version
 //! 0.3 send the key itself. So a key is private only if it was set at cluster version 3, and the nodes replace an
-//! older one with [`AuthCommand::RenewKey`](raftkv_protocol::AuthCommand::RenewKey).
+//! older one with [`AdminCommand::RenewKey`](raftkv_protocol::AdminCommand::RenewKey).
 
 use std::borrow::Cow;
 

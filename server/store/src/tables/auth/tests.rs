@@ -11,7 +11,7 @@ use raftkv_raft::EntryKind;
 use super::*;
 use crate::tests::rig::{Applier, put};
 
-fn change(applier: &mut Applier, command: AuthCommand) -> Result<u64, AuthError> {
+fn change(applier: &mut Applier, command: AdminCommand) -> Result<u64, AuthError> {
     let outcome = run(applier, CheckedCommand::auth(command), Some(&Guard::Node));
     match outcome {
         Ok(Answer::Auth(answer)) => match *answer {
@@ -73,9 +73,9 @@ fn import() -> AuthImport {
 fn enabled() -> Applier {
     let mut applier = Applier::new();
     applier.raise_version();
-    assert_eq!(change(&mut applier, AuthCommand::Import(import())), Ok(2));
+    assert_eq!(change(&mut applier, AdminCommand::Import(import())), Ok(2));
     assert_eq!(
-        change(&mut applier, AuthCommand::Enable(SigningKey([7; 32]))),
+        change(&mut applier, AdminCommand::Enable(SigningKey([7; 32]))),
         Ok(2)
     );
     applier
@@ -85,8 +85,8 @@ fn enabled() -> Applier {
 fn users_survive_a_restart_and_deleted_ones_stay_deleted() {
     let mut applier = enabled();
     for command in [
-        AuthCommand::RevokeToken("one".to_owned()),
-        AuthCommand::DeleteUser("alice".to_owned()),
+        AdminCommand::RevokeToken("one".to_owned()),
+        AdminCommand::DeleteUser("alice".to_owned()),
     ] {
         applier.freeze();
         applier.flush_memtable();
@@ -105,11 +105,11 @@ fn users_survive_a_restart_and_deleted_ones_stay_deleted() {
 fn an_import_is_atomic_and_can_be_repeated() {
     let mut applier = enabled();
     let before = applier.store.auth().clone();
-    assert_eq!(change(&mut applier, AuthCommand::Import(import())), Ok(2));
+    assert_eq!(change(&mut applier, AdminCommand::Import(import())), Ok(2));
     let mut wrong = import();
     wrong.users.extend([user("bob", "app"), user("carol", "missing")]);
     assert_eq!(
-        change(&mut applier, AuthCommand::Import(wrong)),
+        change(&mut applier, AdminCommand::Import(wrong)),
         Err(AuthError::RoleNotFound)
     );
     assert_eq!(*applier.store.auth(), before);
@@ -130,15 +130,15 @@ fn each_limit_is_named() {
     granted.users = granted.roles.iter().map(|role| user("bob", &role.name)).collect();
     let password = Password::Hash(PasswordHash(format!("$2a$31${}", "a".repeat(53))));
     for (command, limit) in [
-        (AuthCommand::AddRole("r".repeat(256)), "255 bytes"),
-        (AuthCommand::Import(roles(1, &many)), "1000 permissions"),
-        (AuthCommand::Import(granted), "100 roles"),
+        (AdminCommand::AddRole("r".repeat(256)), "255 bytes"),
+        (AdminCommand::Import(roles(1, &many)), "1000 permissions"),
+        (AdminCommand::Import(granted), "100 roles"),
         (
-            AuthCommand::Import(roles(525, &[prefix(&"k".repeat(4000))])),
+            AdminCommand::Import(roles(525, &[prefix(&"k".repeat(4000))])),
             "4194304 bytes",
         ),
         (
-            AuthCommand::AddUser {
+            AdminCommand::AddUser {
                 name: "bob".to_owned(),
                 password,
             },
@@ -149,7 +149,7 @@ fn each_limit_is_named() {
         assert!(error.contains(limit), "{error}");
     }
     assert_eq!(
-        change(&mut applier, AuthCommand::Import(roles(1, &many[1..]))),
+        change(&mut applier, AdminCommand::Import(roles(1, &many[1..]))),
         Ok(3)
     );
 }
@@ -158,7 +158,7 @@ fn each_limit_is_named() {
 fn a_write_that_was_admitted_before_a_revocation_is_refused_after_it() {
     let (name, role) = ("alice".to_owned(), "app".to_owned());
     let (Permission { key, end, .. }, password) = (prefix("a/"), Password::Unset);
-    let grant = |permission| AuthCommand::GrantPermission {
+    let grant = |permission| AdminCommand::GrantPermission {
         role: role.clone(),
         permission,
     };
@@ -168,12 +168,12 @@ fn a_write_that_was_admitted_before_a_revocation_is_refused_after_it() {
     };
     for (command, ends) in [
         (grant(prefix("b/")), false),
-        (AuthCommand::RevokeToken("two".to_owned()), false),
-        (AuthCommand::AddRole("other".to_owned()), false),
+        (AdminCommand::RevokeToken("two".to_owned()), false),
+        (AdminCommand::AddRole("other".to_owned()), false),
         (grant(read_only), true),
-        (AuthCommand::RevokeToken("one".to_owned()), true),
+        (AdminCommand::RevokeToken("one".to_owned()), true),
         (
-            AuthCommand::RevokePermission {
+            AdminCommand::RevokePermission {
                 role: role.clone(),
                 key,
                 end,
@@ -181,21 +181,21 @@ fn a_write_that_was_admitted_before_a_revocation_is_refused_after_it() {
             true,
         ),
         (
-            AuthCommand::RevokeRole {
+            AdminCommand::RevokeRole {
                 user: name.clone(),
                 role: role.clone(),
             },
             true,
         ),
-        (AuthCommand::DeleteRole(role.clone()), true),
+        (AdminCommand::DeleteRole(role.clone()), true),
         (
-            AuthCommand::SetPassword {
+            AdminCommand::SetPassword {
                 name: name.clone(),
                 password,
             },
             true,
         ),
-        (AuthCommand::DeleteUser(name.clone()), true),
+        (AdminCommand::DeleteUser(name.clone()), true),
     ] {
         let mut applier = enabled();
         let guard = applier.store.auth().guard(Some(&name), Some(&[1; 32]));
@@ -216,7 +216,7 @@ fn a_write_that_was_admitted_without_users_is_refused_while_they_are_enabled() {
     let write = put(b"k", b"v", Condition::Always, None);
     assert_eq!(refusal(&mut applier, &write, None), Some(ErrorCode::NotServing));
     assert_eq!(applier.execute(0, &Command::Tick), None);
-    change(&mut applier, AuthCommand::Disable).unwrap();
+    change(&mut applier, AdminCommand::Disable).unwrap();
     assert_eq!(refusal(&mut applier, &write, None), None);
 }
 
@@ -241,7 +241,7 @@ fn a_lease_needs_the_right_to_write_all_its_keys() {
             let mut applier = enabled();
             let mut guard = applier.store.auth().guard(Some("alice"), None);
             if by_file {
-                change(&mut applier, AuthCommand::Disable).unwrap();
+                change(&mut applier, AdminCommand::Disable).unwrap();
                 let writes = [prefix("a/").span(), prefix("c/").span()].into();
                 guard = Guard::File {
                     name: "alice".into(),
@@ -282,14 +282,14 @@ fn tokens_deleted_at(version: ClusterVersion, leader_s: u64, issuer_s: u64) -> V
         applier.apply_first(&[entry]);
     };
     let issue = |number: u8, created, expires| {
-        CheckedCommand::auth(AuthCommand::AddToken(StoredToken {
+        CheckedCommand::auth(AdminCommand::AddToken(StoredToken {
             created,
             expires,
             ..token(&number.to_string(), number)
         }))
     };
     let (name, password) = ("alice".to_owned(), Password::Unset);
-    apply(CheckedCommand::auth(AuthCommand::AddUser { name, password }));
+    apply(CheckedCommand::auth(AdminCommand::AddUser { name, password }));
     apply(issue(200, 1, None));
     (0..150).for_each(|number| apply(issue(number, 1, Some(1000 + u64::from(number)))));
     apply(CheckedCommand::wall_time(leader_s * 1_000_000));

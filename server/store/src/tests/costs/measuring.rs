@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Answer, AuthCommand, AuthImport, CheckedCommand, Command, Condition, Forgetting, Guard, ImportedUser,
+    AdminCommand, Answer, AuthImport, CheckedCommand, Command, Condition, Forgetting, Guard, ImportedUser,
     KeySpan, Keys, Limits, Op, Password, Permission, PermissionKind, Previous, ROOT, Revision, Role,
     SessionId, SigningKey, Txn, WatchRequest,
 };
@@ -196,7 +196,7 @@ fn watch(a: &Rig, block: EventBlock, case: &Case, scale: &Scale) -> u64 {
 fn settled_bytes(a: &mut Rig) -> u64 {
     a.apply_checked(
         0,
-        &CheckedCommand::auth(AuthCommand::Forget(Forgetting::Beyond(0))),
+        &CheckedCommand::auth(AdminCommand::Forget(Forgetting::Beyond(0))),
     );
     let mut later =
         CheckedCommand::new(&put(b"other", b"", Condition::Always, None), &Limits::default()).unwrap();
@@ -253,8 +253,8 @@ fn filled(state: &State, scale: &Scale) -> Rig {
         a.apply(0, &txn(deletes.collect()));
     }
     for change in [
-        AuthCommand::Import(users(state.permissions)),
-        AuthCommand::Enable(SigningKey([1; 32])),
+        AdminCommand::Import(users(state.permissions)),
+        AdminCommand::Enable(SigningKey([1; 32])),
     ] {
         a.apply_checked(0, &CheckedCommand::auth(change));
     }

@@ -126,7 +126,7 @@ impl World {
             }),
             Call::Forget => {
                 let forgetting = Forgetting::KeysOf(owner(rng.usize(..3)));
-                CheckedCommand::auth(raftkv_protocol::AuthCommand::Forget(forgetting))
+                CheckedCommand::auth(raftkv_protocol::AdminCommand::Forget(forgetting))
             }
             Call::Get { .. }
             | Call::GetSeveral
@@ -185,7 +185,7 @@ impl World {
         let takes_key = !matches!(
             decoded,
             Command::Once { .. }
-                | Command::Auth(_)
+                | Command::Admin(_)
                 | Command::Replay(_)
                 | Command::KeepHistoryFrom { .. }
                 | Command::OpenSessionAs { .. }

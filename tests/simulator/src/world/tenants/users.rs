@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use raftkv_protocol::{
-    AuthCommand, AuthImport, CheckedCommand, Guard, ImportedUser, KeySpan, LimitScope, Password, Permission,
+    AdminCommand, AuthImport, CheckedCommand, Guard, ImportedUser, KeySpan, LimitScope, Password, Permission,
     PermissionKind, ROOT, RateLimit, Request, StoredToken,
 };
 use raftkv_store::AuthState;
@@ -44,32 +44,32 @@ pub(in super::super) fn change(draw: u32) -> CheckedCommand {
             };
             let mut import = AuthImport::default();
             import.users = vec![imported(ROOT, ROOT), imported(&user(number), &role)];
-            AuthCommand::Import(import)
+            AdminCommand::Import(import)
         }
-        4..8 => AuthCommand::Enable(LOGIN_KEY),
-        8 => AuthCommand::Disable,
-        9..11 => AuthCommand::AddUser { name, password },
-        11 => AuthCommand::DeleteUser(name),
-        12 => AuthCommand::SetPassword { name, password },
-        13 => AuthCommand::GrantRole { user: name, role },
-        14 => AuthCommand::RevokeRole { user: name, role },
-        15..18 => AuthCommand::AddRole(role),
-        18 => AuthCommand::DeleteRole(role),
-        19..22 => AuthCommand::GrantPermission { role, permission },
-        22 => AuthCommand::RevokePermission {
+        4..8 => AdminCommand::Enable(LOGIN_KEY),
+        8 => AdminCommand::Disable,
+        9..11 => AdminCommand::AddUser { name, password },
+        11 => AdminCommand::DeleteUser(name),
+        12 => AdminCommand::SetPassword { name, password },
+        13 => AdminCommand::GrantRole { user: name, role },
+        14 => AdminCommand::RevokeRole { user: name, role },
+        15..18 => AdminCommand::AddRole(role),
+        18 => AdminCommand::DeleteRole(role),
+        19..22 => AdminCommand::GrantPermission { role, permission },
+        22 => AdminCommand::RevokePermission {
             role,
             key: permission.key,
             end: permission.end,
         },
-        23..25 => AuthCommand::AddToken(StoredToken {
+        23..25 => AdminCommand::AddToken(StoredToken {
             name: token,
             user: user(number),
             hash: [number as u8; 32],
             created: 0,
             expires: None,
         }),
-        25 => AuthCommand::RevokeToken(token),
-        _ => AuthCommand::SetPublic(vec![Permission::new(PermissionKind::Read, &span)]),
+        25 => AdminCommand::RevokeToken(token),
+        _ => AdminCommand::SetPublic(vec![Permission::new(PermissionKind::Read, &span)]),
     })
 }
 
@@ -82,12 +82,12 @@ pub(super) fn change_limit(draw: u32) -> CheckedCommand {
         _ => LimitScope::Prefix("text".into()),
     };
     if rng.u32(..4) == 0 {
-        return CheckedCommand::auth(AuthCommand::RemoveLimit(scope));
+        return CheckedCommand::auth(AdminCommand::RemoveLimit(scope));
     }
     let mut limit = RateLimit::new(scope);
     limit.calls_per_second = Some(rng.u64(..2));
     limit.duration_ms = rng.bool().then(|| rng.u64(1..2000));
-    CheckedCommand::auth(AuthCommand::SetLimit(limit))
+    CheckedCommand::auth(AdminCommand::SetLimit(limit))
 }
 
 /// Puts the guard of an access file before a tenant's write. Each of its clients may write a part of the texts, and so

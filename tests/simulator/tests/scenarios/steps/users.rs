@@ -1,6 +1,6 @@
 //! Users and their roles.
 
-use raftkv_protocol::{AuthCommand, CheckedCommand, Guard, Password, ROOT, Request, SigningKey};
+use raftkv_protocol::{AdminCommand, CheckedCommand, Guard, Password, ROOT, Request, SigningKey};
 
 use super::{Cluster, code};
 
@@ -8,7 +8,7 @@ use super::{Cluster, code};
 pub(crate) const KEY: SigningKey = SigningKey([7; 32]);
 
 /// Makes a successful change of users or roles through the first node.
-pub(crate) fn change_auth(cluster: &mut Cluster, command: AuthCommand) {
+pub(crate) fn change_auth(cluster: &mut Cluster, command: AdminCommand) {
     let mut command = CheckedCommand::auth(command);
     command.set_guard(&Guard::Node);
     assert_eq!(code(&cluster.call(0, Request::Write(command))), None);
@@ -17,8 +17,8 @@ pub(crate) fn change_auth(cluster: &mut Cluster, command: AuthCommand) {
 /// Adds the root user and turns authentication on.
 pub(crate) fn enable_users(cluster: &mut Cluster) {
     let (name, password) = (ROOT.to_owned(), Password::Never);
-    change_auth(cluster, AuthCommand::AddUser { name, password });
+    change_auth(cluster, AdminCommand::AddUser { name, password });
     let (user, role) = (ROOT.to_owned(), ROOT.to_owned());
-    change_auth(cluster, AuthCommand::GrantRole { user, role });
-    change_auth(cluster, AuthCommand::Enable(KEY));
+    change_auth(cluster, AdminCommand::GrantRole { user, role });
+    change_auth(cluster, AdminCommand::Enable(KEY));
 }
