@@ -2,9 +2,10 @@
 
 use std::time::SystemTime;
 
+use bytes::Bytes;
 use raftkv_protocol::{
     AdminCommand, Answer, AuthAnswer, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
-    LimitScope, Permission, PermissionKind, RateLimit, Request, Role, Secret, StoredToken, TokenInfo,
+    LimitScope, Permission, PermissionKind, PrefixSize, RateLimit, Reason, Request, Role, Secret, SizeLimit, StoredToken, TokenInfo,
     UserInfo,
 };
 use raftkv_tls::token::{Token, TokenError, TokenHash};
@@ -272,6 +273,28 @@ impl Auth {
     /// Removes the rate limit of a scope.
     pub async fn remove_limit(&self, scope: LimitScope) -> Result<u64, AuthFailure> {
         self.command(AdminCommand::RemoveLimit(scope)).await
+    }
+
+    /// Returns all size limits, with the sizes of their prefixes.
+    pub async fn size_limits(&self) -> Result<Vec<PrefixSize>, AuthFailure> {
+        match self.ask(AuthRequest::SizeLimits).await {
+            Ok(AuthAnswer::SizeLimits(sizes)) => Ok(sizes),
+            Ok(other) => Err(wrong("size limits", other, Applied::No)),
+            Err(AuthFailure::Request(Error::Rejected(failure))) if Reason::of(&failure) == Some(Reason::VersionTooLow) => {
+                Ok(Vec::new())
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Adds a size limit, or replaces that of the same prefix. It needs cluster version 8.
+    pub async fn set_size_limit(&self, limit: SizeLimit) -> Result<u64, AuthFailure> {
+        self.command(AdminCommand::SetSizeLimit(limit)).await
+    }
+
+    /// Removes the size limit of a prefix.
+    pub async fn remove_size_limit(&self, prefix: impl Into<Bytes>) -> Result<u64, AuthFailure> {
+        self.command(AdminCommand::RemoveSizeLimit(prefix.into())).await
     }
 
     /// Tells the cluster that it has no archive any more.

@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_protocol::{
+use raftkv_protocol::{ClusterVersion, ErrorCode, Reason, 
     Address, ClusterId, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError,
     Limits, ProtocolError, Rejection, RejectionCode, Request, RequestId, Response, decode_response,
     encode_request,
@@ -183,6 +183,8 @@ pub struct Connection {
     outgoing: BytesMut,
     context: ConnectionContext,
     limits: Limits,
+    /// The features that both sides support.
+    features: u64,
     /// True if passwords may be sent.
     is_private: bool,
 }
@@ -310,6 +312,11 @@ impl Connection {
         if !self.is_private && secrets::has_password(request) {
             return Err(secrets::refusal());
         }
+        // Only release 0.8 lacks a feature, and it would take the request for a violation of the protocol.
+        if matches!(request, Request::Auth(auth) if auth.features() & !self.features != 0) {
+            let message = Reason::version_too_low(ClusterVersion::V8, ClusterVersion::V7);
+            return Err(Failure::new(ErrorCode::BadRequest, message));
+        }
         let start = self.outgoing.len();
         // Otherwise the refusals that the server sends at the end of this time would arrive too late.
         let timeout = timeout - (timeout / 10).min(LONGEST_WAY_BACK);
@@ -424,7 +431,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{AuthRequest, BASE_FEATURES, Secret};
+    use raftkv_protocol::{ClusterVersion, ErrorCode, Reason, AuthRequest, BASE_FEATURES, Secret};
     use tokio::net::TcpListener;
 
     use super::*;

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, Answer, AuthRequest, ErrorCode, Failure, Request, Response, ScrubCommand};
+use raftkv_protocol::{Address, Answer, AuthRequest, ErrorCode, Failure, Reason, Request, Response, ScrubCommand};
 use tokio::time::Instant;
 
 use crate::call::{Delivery, Undelivered};
@@ -206,6 +206,7 @@ fn again_if_unknown(reason: UnknownReason) -> Verdict {
 pub(crate) fn after_unknown(error: Error, unknown: Error) -> Error {
     let is_of_state_machine = match &error {
         Error::ConditionFailed { .. } => true,
+        Error::Rejected(failure) if Reason::of(failure) == Some(Reason::SizeLimit) => true,
         Error::Rejected(failure) => matches!(
             failure.code,
             ErrorCode::LeaseNotFound

@@ -77,6 +77,13 @@ groups:
         annotations:
           summary: "A limit ({{ $labels.limit }}) has made the history of {{ $labels.job }} shorter than --history-seconds, so older changes cannot be undone. Raise that limit or add disk space, as kvctl status advises."
 
+      - alert: RaftkvPrefixNearlyFull
+        expr: max by (job, prefix) (raftkv_prefix_bytes / raftkv_prefix_limit_bytes) > 0.8
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The prefix {{ $labels.prefix }} of {{ $labels.job }} uses more than 80 % of its size limit, at which it accepts no further data. Delete keys there, or raise the limit with kvctl limit set."
+
       - alert: RaftkvRepair
         expr: raftkv_repair{step!="stopped"} and ignoring (step) (time() - raftkv_repair_timestamp_seconds < 86400) or raftkv_repair{step!~"stopped|done"}
         labels: {severity: ticket}

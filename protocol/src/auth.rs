@@ -7,6 +7,7 @@ mod error;
 pub(crate) mod guard;
 mod permission;
 mod rate_limit;
+mod size_limit;
 
 use std::fmt;
 
@@ -20,9 +21,9 @@ pub use permission::{Permission, PermissionKind};
 pub use rate_limit::{
     LimitScope, MAX_LIMITED_PREFIX_BYTES, MAX_RATE_LIMITS, Network, NetworkError, RateLimit,
 };
+pub use size_limit::{MAX_SIZE_LIMITS, PrefixSize, SizeLimit};
 
-use crate::{Grouping, KeySpan, Top};
-use crate::{Holdings, HoldingsQuestion};
+use crate::{Grouping, Holdings, HoldingsQuestion, KeySpan, SIZE_LIMITS, Top};
 
 /// Name of the user that must exist while authentication is enabled, and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -105,9 +106,21 @@ pub enum AuthRequest {
     },
     /// Returns [`AuthAnswer::Holdings`].
     Holdings(HoldingsQuestion),
+    /// Returns [`AuthAnswer::SizeLimits`].
+    SizeLimits,
 }
 
 impl AuthRequest {
+    /// The feature bits that a node needs to decode the request.
+    #[must_use]
+    pub fn features(&self) -> u64 {
+        match self {
+            AuthRequest::SizeLimits
+            | AuthRequest::Change(AdminCommand::SetSizeLimit(_) | AdminCommand::RemoveSizeLimit(_)) => SIZE_LIMITS,
+            _ => 0,
+        }
+    }
+
     /// Returns whether the request can change something.
     #[must_use]
     pub fn is_change(&self) -> bool {
@@ -122,7 +135,8 @@ impl AuthRequest {
             | AuthRequest::Role(_)
             | AuthRequest::Tokens
             | AuthRequest::Holdings(_)
-            | AuthRequest::Limits => false,
+            | AuthRequest::Limits
+            | AuthRequest::SizeLimits => false,
             AuthRequest::Enable
             | AuthRequest::AddUser { .. }
             | AuthRequest::SetPassword { .. }
@@ -161,6 +175,8 @@ pub enum AuthAnswer {
     Limits(Vec<RateLimit>),
     /// What is charged to clients.
     Holdings(Holdings),
+    /// All size limits, ascending by prefix.
+    SizeLimits(Vec<PrefixSize>),
 }
 
 /// The rules that decide about the clients of a node.

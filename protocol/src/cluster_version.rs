@@ -26,11 +26,13 @@ impl ClusterVersion {
     pub const V6: ClusterVersion = ClusterVersion(6);
     /// The version of raftkv 0.8.
     pub const V7: ClusterVersion = ClusterVersion(7);
+    /// The version of raftkv 0.9.
+    pub const V8: ClusterVersion = ClusterVersion(8);
     /// The lowest version at which a cluster serves clients. Lower ones are only replayed, and then raised to this one.
     /// Every node that passes the handshake can apply it.
     pub const LOWEST_SERVING: ClusterVersion = ClusterVersion::V7;
     /// The highest version that this build can apply.
-    pub const HIGHEST: ClusterVersion = ClusterVersion::V7;
+    pub const HIGHEST: ClusterVersion = ClusterVersion::V8;
 
     /// Returns whether this build can apply the version.
     #[must_use]

@@ -156,7 +156,7 @@ pub enum Command<'a> {
         #[serde(borrow)]
         txn: Txn<'a>,
     },
-    /// Changes users, roles or tokens. Reserved for administrators, and not part of a session.
+    /// Changes users, roles, tokens or limits. Reserved for administrators, and not part of a session.
     Admin(Box<AdminCommand>),
     /// A client's compaction: trims the history before `oldest`, and refuses all watches from there. Fails for a
     /// future revision, and for one that a client has compacted. Reserved for administrators.
@@ -340,7 +340,7 @@ impl CheckedCommand {
         CheckedCommand::trusted(&Command::KeepHistoryFrom { oldest })
     }
 
-    /// Creates a [`Command::Auth`]. The state machine checks its arguments.
+    /// Creates a [`Command::Admin`]. The state machine checks its arguments.
     #[must_use]
     pub fn auth(command: AdminCommand) -> CheckedCommand {
         CheckedCommand::trusted(&Command::Admin(Box::new(command)))
@@ -357,7 +357,7 @@ impl CheckedCommand {
         is_guarded(&self.encoded)
     }
 
-    /// Returns whether this is a [`Command::Auth`].
+    /// Returns whether this is a [`Command::Admin`].
     #[must_use]
     pub fn changes_users(&self) -> bool {
         self.changes_users

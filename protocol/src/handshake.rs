@@ -24,6 +24,9 @@ pub const PROTOCOL_VERSIONS: RangeInclusive<u16> = 1..=1;
 /// The feature bits of release 0.8.0, the oldest one that this program works with. That release looks for each of them.
 pub const BASE_FEATURES: u64 = 0xff9d_057b;
 
+/// Feature bit: the listener understands the requests about [size limits](crate::SizeLimit).
+pub const SIZE_LIMITS: u64 = 1 << 21;
+
 /// Feature bit: the listener understands [`NodeMessage::HistoryCut`](crate::NodeMessage::HistoryCut).
 pub const HISTORY_CUTS: u64 = 1 << 22;
 
@@ -36,7 +39,7 @@ pub const EXPIRING_LOGINS: u64 = 1 << 14;
 pub const NEEDS_USERS: u64 = 1 << 15;
 
 /// All features that this program supports.
-pub const KNOWN_FEATURES: u64 = BASE_FEATURES | HISTORY_CUTS;
+pub const KNOWN_FEATURES: u64 = BASE_FEATURES | SIZE_LIMITS | HISTORY_CUTS;
 
 /// Mask of the required features: the listener refuses the connection if it does not support one of them.
 /// Other features are used only if both sides support them.

@@ -88,7 +88,7 @@ mod watch;
 mod wire;
 
 pub use auth::guard::with_guard;
-pub use auth::{
+pub use auth::{MAX_SIZE_LIMITS, PrefixSize, SizeLimit, 
     AdminCommand, AuthAnswer, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
     LOGIN_TOKEN_PREFIX, LimitScope, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES,
     MAX_PASSWORD_BYTES, MAX_RATE_LIMITS, Network, NetworkError, Password, PasswordHash, Permission,
@@ -114,7 +114,7 @@ pub use frame::{
 };
 pub use handshake::{
     BASE_FEATURES, EXPIRING_LOGINS, HISTORY_CUTS, HandshakeReply, Hello, KNOWN_FEATURES, MAGIC, NEEDS_USERS,
-    PROTOCOL_VERSIONS, REQUIRED_FEATURES, Rejection, RejectionCode, Speaker, Welcome,
+    PROTOCOL_VERSIONS, REQUIRED_FEATURES, Rejection, RejectionCode, SIZE_LIMITS, Speaker, Welcome,
 };
 pub use history::{
     Change, DiffPage, Difference, HistoryCursor, HistoryPage, HistoryRequest, HistorySubject,

@@ -4,7 +4,7 @@
 //! Only this file looks into messages; a new cause is a new variant here. Nodes and clients of other releases read them too, so
 //! `tests/wire/reasons.rs` pins them.
 
-use crate::{ClusterVersion, ErrorCode, Failure, RateLimit, Revision};
+use crate::{ClusterVersion, ErrorCode, Failure, RateLimit, Revision, SizeLimit};
 
 /// The cause of a failure, or of a remark in a status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,6 +38,8 @@ pub enum Reason {
     ResultNotKept,
     /// A leader had taken this write, and has lost it together with its leadership.
     LostByLeader,
+    /// The write would make a prefix larger than its size limit. The disks have space.
+    SizeLimit,
 }
 
 impl Reason {
@@ -66,6 +68,7 @@ impl Reason {
             Reason::ReadError => "(os error 5)",
             Reason::ResultNotKept => "its result was too large to keep",
             Reason::LostByLeader => "leadership changed and",
+            Reason::SizeLimit => "the size limit of prefix",
         }
     }
 
@@ -95,6 +98,7 @@ impl Reason {
             ErrorCode::PermissionDenied => &[Reason::TokenFromFile],
             ErrorCode::OutcomeUnknown => &[Reason::ResultNotKept],
             ErrorCode::NoLeader => &[Reason::LostByLeader],
+            ErrorCode::NoSpace => &[Reason::SizeLimit],
             _ => &[],
         };
         // The code of these depends on the request.
@@ -123,6 +127,17 @@ impl Reason {
         let message =
             format!("{start} {scope} is reached: {rates} at each node; the request was not processed");
         Failure::new(ErrorCode::Overloaded, message)
+    }
+
+    /// The failure for [`Reason::SizeLimit`], for a write that would add `growth` bytes to a prefix of this size.
+    #[must_use]
+    pub fn size_limit(limit: &SizeLimit, bytes: u64, growth: u64) -> Failure {
+        let (start, prefix, max) = (Reason::SizeLimit.text(), limit.prefix.escape_ascii(), limit.max_bytes);
+        let message = format!(
+            "{start} \"{prefix}\" is {max} bytes; it has {bytes}, and this write would add {growth}, so nothing was \
+             changed. Delete keys there, or have an administrator raise the limit"
+        );
+        Failure::new(ErrorCode::NoSpace, message)
     }
 
     /// The failure for [`Reason::WatchLimit`].

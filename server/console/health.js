@@ -7,6 +7,7 @@ const MAX_LAG_ENTRIES = 100_000;
 const MAX_SYNC_SECONDS = 0.1;
 const MIN_CERTIFICATE_SECONDS = 14 * 86400;
 const MAX_SHARE_OF_FILES = 0.8;
+const MAX_SHARE_OF_SIZE_LIMIT = 0.8;
 const MAX_ARCHIVE_LAG_SECONDS = 60;
 const MAX_LEARNER_LAG_SECONDS = 30;
 const RECENT_REPAIR_SECONDS = 86400;
@@ -41,6 +42,18 @@ export function learnerLag(members, { id }) {
 
 /** The number of rate limits in force. */
 export const rateLimits = members => Math.max(0, ...members.map(member => member.metrics.get('rate_limits') || 0));
+
+/** For each size limit, whether its prefix is nearly full. */
+export function sizeLimits(members) {
+  const isFull = new Map();
+  for (const { metrics } of members) {
+    for (const [series, limit] of metrics.series) {
+      const [, labels] = series.match(/^raftkv_prefix_limit_bytes(\{.*\})$/) ?? [];
+      if (labels) isFull.set(labels, isFull.get(labels) || metrics.get(`prefix_bytes${labels}`) > MAX_SHARE_OF_SIZE_LIMIT * limit);
+    }
+  }
+  return [...isFull.values()];
+}
 
 const warning = (kind, text, advice, command) => ({ kind, text, advice, command });
 
@@ -142,6 +155,11 @@ export function* warnings({ self, members, leader, timeMs }) {
   if (rateLimits(members)) {
     yield warning('info', `The cluster has ${count(rateLimits(members), 'rate limit')}`,
       'Refused calls count as failed. Administrators see the limits in Top, or with', 'kvctl limit list');
+  }
+  const full = sizeLimits(members).filter(Boolean).length;
+  if (full) {
+    yield warning('warn', `More than 80 % of ${count(full, 'size limit')} is used`,
+      'At its limit, a prefix accepts no write that enlarges it. Administrators see the sizes in Top, or with', 'kvctl limit list');
   }
   if (self.cluster_version < self.highest_cluster_version) {
     yield warning('info',

@@ -215,3 +215,10 @@ tests:
     promql_expr_test:
       - {expr: &HistoryShortened 'count(ALERTS{alertname="RaftkvHistoryShortened",alertstate="firing"})', eval_time: 0m, exp_samples: []}
       - {expr: *HistoryShortened, eval_time: 10m, exp_samples: [{value: 1}]}
+  - interval: 1m
+    input_series:
+      - {series: 'raftkv_prefix_bytes{job="raftkv",prefix="shop/"}', values: '800x9 801x9'}
+      - {series: 'raftkv_prefix_limit_bytes{job="raftkv",prefix="shop/"}', values: '1000x19'}
+    promql_expr_test:
+      - {expr: &PrefixNearlyFull 'count(ALERTS{alertname="RaftkvPrefixNearlyFull",alertstate="firing"})', eval_time: 9m, exp_samples: []}
+      - {expr: *PrefixNearlyFull, eval_time: 18m, exp_samples: [{value: 1}]}

@@ -43,4 +43,18 @@ export default () => {
     await ui.isAccessible();
     await ui.fitsPhone();
   });
+
+  it('top shows the size limits, and the overview warns of a full prefix', async test => {
+    const [node] = await startNodes(1);
+    await node.call('POST', '/v1/size-limits', { prefix: '<b>"ä"/', max_bytes: 2048 });
+    await node.call('POST', '/v1/size-limits', { prefix: 'shop/', max_bytes: 1024 });
+    await node.call('POST', '/set', { key: '<b>"ä"/k', value: 'v'.repeat(2039) });
+    const overview = await open(test, node, 'cluster');
+    await overview.sees('More than 80 % of 1 size limit is used');
+
+    const ui = await open(test, node, 'top');
+    await ui.sees(/<b>"ä"\/ 2 KiB 2 KiB 100 % shop\/ 0 B 1 KiB 0 %/, ui.role('table', 'Size limits'));
+    await ui.isAccessible();
+    await ui.fitsPhone();
+  });
 };

@@ -22,7 +22,7 @@ generated_requests() {
     # Streams have no end, `top` takes a second, and members and limits would change whether the node answers.
     python_with openapi "$cache/openapi/bin/schemathesis" run "$1/openapi.json" --checks "$checks" \
         --exclude-path-regex '^/v1/(watch|native|top|members/.*)$' \
-        --exclude-name 'POST /v1/members' --exclude-name 'POST /v1/limits' \
+        --exclude-name 'POST /v1/members' --exclude-name 'POST /v1/limits' --exclude-name 'POST /v1/size-limits' \
         --phases fuzzing --max-examples 10 --generation-deterministic --suppress-health-check all \
         --request-timeout 60 --no-color >schemathesis.log 2>&1 || fail "$(cat schemathesis.log)"
 }

@@ -113,6 +113,7 @@ pub(super) async fn handshake(
                 outgoing,
                 context,
                 limits: welcome.limits,
+                features: welcome.features,
                 is_private,
             })
         }

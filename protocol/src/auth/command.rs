@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{LimitScope, Permission, RateLimit, Role};
+use super::{LimitScope, Permission, RateLimit, Role, SizeLimit};
 use crate::{ClusterVersion, Forgetting};
 
 /// Lowest and highest cost of a bcrypt hash. A check at the highest takes seconds.
@@ -181,6 +181,10 @@ pub enum AdminCommand {
     ExpectArchive(bool),
     /// Drops idempotency keys with their stored answers, and returns [`Holdings::Forgotten`](crate::Holdings::Forgotten).
     Forget(Forgetting),
+    /// Adds a size limit, or replaces that of the same prefix.
+    SetSizeLimit(SizeLimit),
+    /// Removes the size limit of this prefix.
+    RemoveSizeLimit(Bytes),
 }
 
 impl AdminCommand {
@@ -207,6 +211,7 @@ impl AdminCommand {
             }
             AdminCommand::ExpectArchive(_) => ClusterVersion::V4,
             AdminCommand::Forget(_) => ClusterVersion::V5,
+            AdminCommand::SetSizeLimit(_) | AdminCommand::RemoveSizeLimit(_) => ClusterVersion::V8,
         }
     }
 

@@ -64,4 +64,7 @@ pub enum AuthError {
     /// No rate limit has this scope.
     #[error("the rate limit does not exist: `kvctl limit list` shows the limits")]
     LimitNotFound,
+    /// No size limit has this prefix.
+    #[error("the size limit does not exist: `kvctl limit list` shows the limits")]
+    SizeLimitNotFound,
 }

@@ -11,7 +11,7 @@ use thiserror::Error;
 /// Maximum number of rate limits of a cluster.
 pub const MAX_RATE_LIMITS: usize = 100;
 
-/// Maximum length of the prefix of a rate limit, in bytes.
+/// Maximum length of the prefix of a rate limit or a size limit, in bytes.
 pub const MAX_LIMITED_PREFIX_BYTES: usize = 1024;
 
 /// A limit for the calls that each node accepts. It permits a burst of one second.

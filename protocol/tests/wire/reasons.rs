@@ -56,6 +56,10 @@ fn each_failure_is_recognised_as_its_reason() {
         (Reason::written_twice(), Reason::WrittenTwice),
         (Reason::rate_limit(&limit), Reason::RateLimit),
         (Reason::watch_limit(2), Reason::WatchLimit),
+        (
+            Failure::new(ErrorCode::NoSpace, "the size limit of prefix \"a/\" is 5 bytes"),
+            Reason::SizeLimit,
+        ),
         (Reason::result_not_kept(Revision(7)), Reason::ResultNotKept),
         (
             Failure::new(

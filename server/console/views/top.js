@@ -1,4 +1,4 @@
-// The load of the cluster by user, address or prefix, and its rate limits.
+// The load of the cluster by user, address or prefix, and its rate limits and size limits.
 
 import { account } from '../account.js';
 import { get } from '../api.js';
@@ -6,7 +6,7 @@ import { field } from '../bytes.js';
 import { empty, form, go, h, href, keyText, labelled, prose, select, table, title } from '../dom.js';
 import { follow } from '../follow.js';
 import { duration, number, size } from '../format.js';
-import { rateLimits } from '../health.js';
+import { rateLimits, sizeLimits } from '../health.js';
 import { cluster } from '../monitor.js';
 
 const GROUPINGS = { user: 'User', address: 'Address', prefix: 'Prefix' };
@@ -55,6 +55,18 @@ async function limitsInForce() {
     table('Rate limits', ['Rate limit of', 'Calls per second', 'Bytes per second', 'Ends'], limits.map(limitCells)));
 }
 
+function sizeCells(limit) {
+  const prefix = field(limit, 'prefix');
+  const share = limit.bytes / limit.max_bytes;
+  return [prefix ? h('a', { href: href('keys', { prefix }) }, keyText(prefix)) : h('em', 'all keys'),
+    size(limit.bytes), size(limit.max_bytes), Number.isFinite(share) ? `${Math.floor(100 * share)} %` : '–'];
+}
+
+async function limitedSizes() {
+  const limits = sizeLimits(cluster.members).length ? (await get('v1/size-limits')).size_limits : [];
+  return limits.length > 0 && h('div.card', table('Size limits', ['Size limit of', 'Size', 'Limit', 'Used'], limits.map(sizeCells)));
+}
+
 export function topView(parameters, signal) {
   if (!account.admin) return [title('Top'), h('div.card', empty('The load of the cluster is for administrators.'))];
   const by = Object.hasOwn(GROUPINGS, parameters.by) ? parameters.by : 'user';
@@ -66,5 +78,6 @@ export function topView(parameters, signal) {
       h('div.fields', labelled('By', grouping), by === 'prefix' && labelled('Folders', folders), h('button.primary', 'Show'))),
     follow(signal, () => sample(by, depth), h('div.stack', empty('Counting…'))),
     follow(signal, limitsInForce, h('div')),
+    follow(signal, limitedSizes, h('div')),
   ];
 }

@@ -67,7 +67,7 @@ impl Login {
                     AuthRequest::ChangePassword { current, new } => {
                         login.change_own_password(node, header, &current, new).await
                     }
-                    AuthRequest::Holdings(_) => login.ask_node(node, request).await,
+                    AuthRequest::Holdings(_) | AuthRequest::SizeLimits => login.ask_node(node, request).await,
                     request if request.is_change() => login.change(node, header, request).await,
                     request => Ok((header, login.query(users.applied().state(), request)?)),
                 };
@@ -153,7 +153,7 @@ impl Login {
         })
     }
 
-    /// Passes the question of an administrator about holdings to the replica.
+    /// Passes the question of an administrator about holdings or sizes to the replica.
     async fn ask_node(&self, node: &impl NodeAccess, request: AuthRequest) -> Served {
         self.check_administrator()?;
         let response = node.call(Request::Auth(Box::new(request)).into()).await?;

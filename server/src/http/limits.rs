@@ -75,7 +75,7 @@ impl Api {
         match served.map_err(|failure| HttpError::refusing(RequestKind::Status, failure))? {
             (header, AuthAnswer::Refused(error)) => {
                 let code = match error {
-                    AuthError::LimitNotFound | AuthError::UserNotFound | AuthError::TokenNotFound => {
+                    AuthError::LimitNotFound | AuthError::SizeLimitNotFound | AuthError::UserNotFound | AuthError::TokenNotFound => {
                         ErrorCode::KeyNotFound
                     }
                     _ => ErrorCode::BadRequest,

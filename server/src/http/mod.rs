@@ -84,6 +84,7 @@ mod query;
 mod read;
 mod read_state;
 mod scrub;
+mod size_limits;
 mod server;
 mod services;
 mod short_calls;

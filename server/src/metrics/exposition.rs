@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, prometheus_text};
 use prometheus_client::registry::Registry;
-use raftkv_protocol::{ErrorCode, NodeInfo, RoleName};
+use raftkv_protocol::{ErrorCode, NodeInfo, PrefixSize, RoleName};
 use raftkv_replica::{FollowerStatistics, NodeStatistics, RunningStatistics, Warning, WarningKind};
 
 use super::process::Process;
@@ -60,6 +60,7 @@ impl Collector for StatisticsCollector {
             to.consensus(running)?;
             to.followers(&running.followers)?;
             to.state(running)?;
+            to.prefix_sizes(&running.prefix_sizes)?;
         }
         to.history(statistics)?;
         to.idempotency_keys(statistics)?;
@@ -254,6 +255,21 @@ impl Writer<'_> {
             "raftkv_idempotency_window_seconds",
             "Age below which all idempotency keys are stored: 86400, unless they have exceeded their limit.",
             seconds(keys.window),
+        )
+    }
+
+    fn prefix_sizes(&mut self, sizes: &[PrefixSize]) -> fmt::Result {
+        let label = |size: &PrefixSize| [("prefix", size.limit.prefix.escape_ascii().to_string())];
+        self.gauges(
+            "raftkv_prefix_bytes",
+            "Size of the keys and values of a prefix that has a size limit.",
+            sizes.iter().filter_map(|size| Some((label(size), size.bytes?))),
+        )?;
+        self.gauges(
+            "raftkv_prefix_limit_bytes",
+            "Size limit of a prefix.",
+            // The encoder accepts no larger integer.
+            sizes.iter().map(|size| (label(size), size.limit.max_bytes.min(i64::MAX as u64))),
         )
     }
 

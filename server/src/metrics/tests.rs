@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use raftkv_protocol::{
+use raftkv_protocol::{PrefixSize, SizeLimit, 
     ClusterId, ClusterVersion, ErrorCode, Member, NodeId, NodeInfo, NodeName, Revision, RoleName, Status,
 };
 use raftkv_raft::Index;
@@ -84,6 +84,7 @@ fn leader() -> Statistics {
         },
         leases: 5,
         sessions: 6,
+        prefix_sizes: vec![PrefixSize::new(SizeLimit::new(&b"a\"\xff/"[..], u64::MAX), Some(28))],
         archive_lag: Some(Duration::from_millis(2500)),
         disk: DiskStatistics {
             free_bytes: Some(1 << 40),
@@ -201,6 +202,8 @@ fn a_leader_reports_what_it_is() {
         "raftkv_idempotency_window_seconds 26.0",
         "raftkv_history_seconds 27",
         "raftkv_history_shortened{limit=\"history-mib\"} 1",
+        r#"raftkv_prefix_bytes{prefix="a\\\"\\xff/"} 28"#,
+        r#"raftkv_prefix_limit_bytes{prefix="a\\\"\\xff/"} 9223372036854775807"#,
         "raftkv_is_leader 1",
         "raftkv_is_voter 1",
         "raftkv_voters 2",

@@ -112,6 +112,7 @@ pub use apply::machine::{Applied, Store};
 pub use apply::once::IdempotencyKeys;
 pub use apply::ranges::Rewritten;
 pub use apply::ranges::{RangesFound, RangesParams, ranges_of};
+pub use apply::sizes::{Sizes, SizesParams};
 pub use config::StoreConfig;
 pub use error::StoreError;
 pub use error::{is_disk_fault, is_failed_read};

@@ -203,6 +203,12 @@ impl Rules {
         ..Rules::V6
     };
 
+    /// It only adds the commands for size limits.
+    pub(super) const V8: Rules = Rules {
+        version: ClusterVersion::V8,
+        ..Rules::V7
+    };
+
     /// The part of `expiries_per_entry` that the expiry of a key takes. From cluster version 5 on, long keys count for more.
     pub(super) fn expiry_cost(&self, key: &[u8]) -> usize {
         1 + usize::from(self.version >= ClusterVersion::V5) * (key.len() / KEY_BYTES_PER_EXPIRY)
@@ -234,6 +240,7 @@ impl Rules {
             ClusterVersion::V5 => &Rules::V5,
             ClusterVersion::V6 => &Rules::V6,
             ClusterVersion::V7 => &Rules::V7,
+            ClusterVersion::V8 => &Rules::V8,
             _ => {
                 unreachable!("data of the unknown cluster version {version} is refused before it is applied")
             }

@@ -8,12 +8,14 @@
 //! txn.rs      transactions
 //! history.rs  compactions, and watches that must resume
 //! hold.rs     holds, and the replay of another store
+//! sizes.rs    size limits
 //! tenure.rs   leases, sessions and idempotency keys
 //! users.rs    users, roles, tokens and guards
 //! ```
 
 mod history;
 mod hold;
+mod sizes;
 mod tenure;
 mod txn;
 mod users;
@@ -291,7 +293,7 @@ impl Model {
                 value,
                 condition,
                 ttl_ms,
-            } => Ok(self.put(key, value, condition, ttl_ms)),
+            } => self.put(key, value, condition, ttl_ms),
             Command::Delete { key, condition } => Ok(self.delete(key, condition)),
             Command::Txn(ref txn) => self.transact(txn, Dialect::Native, None),
             Command::EtcdTxn(ref txn) => self.transact(txn, Dialect::Etcd, None),
@@ -326,12 +328,13 @@ impl Model {
         })
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], condition: Condition, ttl_ms: Option<u64>) -> Answer {
+    fn put(&mut self, key: &[u8], value: &[u8], condition: Condition, ttl_ms: Option<u64>) -> Outcome {
         let key = Bytes::copy_from_slice(key);
         let old = self.latest(&key);
         if !is_met(condition, old.as_ref()) {
-            return failed(old.as_ref());
+            return Ok(failed(old.as_ref()));
         }
+        self.check_sizes(&[(key.clone(), Some(value.len()))].into())?;
         let mod_revision = Revision(self.revision + 1);
         let record = Record {
             value: Bytes::copy_from_slice(value),
@@ -342,9 +345,9 @@ impl Model {
         };
         let deadline_us = ttl_ms.map(|ttl_ms| self.log_time_us + ttl_ms * 1000);
         self.change(&key, Some(record), deadline_us);
-        Answer::Put {
+        Ok(Answer::Put {
             revision: mod_revision,
-        }
+        })
     }
 
     fn delete(&mut self, key: &[u8], condition: Condition) -> Answer {

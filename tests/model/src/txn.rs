@@ -48,6 +48,9 @@ impl Model {
         let Scratch {
             mut written, changed, ..
         } = scratch;
+        let length = |cell: &Cell| cell.as_ref().map(|(record, _)| record.value.len());
+        let lengths = changed.iter().map(|key| (key.clone(), written.get(key).and_then(length)));
+        self.check_sizes(&lengths.collect())?;
         if floor.is_some() {
             results.clear();
         } else if !changed.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use raftkv_protocol::{
     AdminCommand, Answer, AuthAnswer, AuthError, ClusterVersion, Command, Guard, Hold, KeySpan, LimitScope,
     Owner, Password, Permission, PermissionKind, ROOT, RateLimit, Replay, decode_command, split_guard,
@@ -27,6 +28,8 @@ pub struct Listed {
     pub public: Vec<Permission>,
     /// The rate limits, each with the log time of its end.
     pub limits: BTreeMap<LimitScope, (RateLimit, Option<u64>)>,
+    /// The size limit of each prefix.
+    pub size_limits: BTreeMap<Bytes, u64>,
 }
 
 /// The users, with the auth revisions at which guards end.
@@ -170,6 +173,10 @@ impl Users {
             AdminCommand::RemoveLimit(scope) => {
                 drop(listed.limits.remove(scope).ok_or(AuthError::LimitNotFound)?)
             }
+            AdminCommand::SetSizeLimit(limit) => drop(listed.size_limits.insert(limit.prefix.clone(), limit.max_bytes)),
+            AdminCommand::RemoveSizeLimit(prefix) => {
+                drop(listed.size_limits.remove(prefix).ok_or(AuthError::SizeLimitNotFound)?)
+            }
             _ => unreachable!("the tenants do not draw {command:?}"),
         }
         Ok(self.listed != before)
@@ -272,6 +279,10 @@ impl Model {
             _ => return,
         };
         self.wall_time_us = Some((wall_us, self.log_time_us));
+    }
+
+    pub(super) fn size_limits(&self) -> impl Iterator<Item = (&Bytes, &u64)> {
+        self.users.now(&()).into_iter().flat_map(|users| &users.listed.size_limits)
     }
 
     /// Removes the rate limits whose time has passed.

@@ -261,7 +261,8 @@ fn exit_of_refusal(error: &AuthError) -> Exit {
         AuthError::UserNotFound
         | AuthError::RoleNotFound
         | AuthError::TokenNotFound
-        | AuthError::LimitNotFound => Exit::NotFound,
+        | AuthError::LimitNotFound
+        | AuthError::SizeLimitNotFound => Exit::NotFound,
         AuthError::UserExists
         | AuthError::RoleExists
         | AuthError::TokenExists

@@ -134,6 +134,10 @@ impl RunningNode {
                         let answer = AuthAnswer::Holdings(self.shared.store.holdings(&question));
                         self.shared.respond(Ok(Answer::Auth(Box::new(answer))))
                     }
+                    AuthRequest::SizeLimits => {
+                        let answer = AuthAnswer::SizeLimits(self.shared.store.prefix_sizes());
+                        self.shared.respond(Ok(Answer::Auth(Box::new(answer))))
+                    }
                     _ => {
                         let message =
                             "requests about users are served by the node that the client is connected to";

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftkv_protocol::{NodeName, Revision, Status};
+use raftkv_protocol::{NodeName, PrefixSize, Revision, Status};
 use raftkv_raft::{Index, PeerProgress, ProgressState, Time};
 
 use crate::DiskStatistics;
@@ -40,6 +40,8 @@ pub struct RunningStatistics {
     pub leases: usize,
     /// Number of active sessions.
     pub sessions: usize,
+    /// The size limits, with the sizes of their prefixes.
+    pub prefix_sizes: Vec<PrefixSize>,
     /// Free disk space.
     pub disk: DiskStatistics,
     /// Age of the newest state that the archive can restore; `None`: no archiver has reported to this process.
@@ -106,6 +108,7 @@ impl RunningStatistics {
             },
             leases: shared.store.lease_count(),
             sessions: shared.store.session_count(),
+            prefix_sizes: shared.store.prefix_sizes(),
             disk: shared.space.statistics(),
             archive_lag: shared.archive_lag(now),
         }

@@ -130,6 +130,11 @@ fn of_administration(change: &AdminCommand) -> Action {
             Action::of_limit("set limit", &limit.scope).with(limit.rates() + &time.unwrap_or_default())
         }
         AdminCommand::RemoveLimit(scope) => Action::of_limit("remove limit", scope),
+        AdminCommand::SetSizeLimit(limit) => {
+            let scope = LimitScope::Prefix(limit.prefix.clone());
+            Action::of_limit("set size limit", &scope).with(format!("{} bytes", limit.max_bytes))
+        }
+        AdminCommand::RemoveSizeLimit(prefix) => Action::of_limit("remove size limit", &LimitScope::Prefix(prefix.clone())),
         AdminCommand::ExpectArchive(true) => Action::new("expect archive"),
         AdminCommand::ExpectArchive(false) => Action::new("forget archive"),
         AdminCommand::Forget(_) => Action::new("drop idempotency keys"),

@@ -5,7 +5,7 @@ use axum::routing::{delete, get, post, put};
 use super::super::documents::{self as doc, Kind};
 use super::super::{
     authentication, backup, cluster, handlers, history, idempotency, kv, leases, limits, list, login,
-    members, parameter, scrub, top, txn, users, watch,
+    members, parameter, scrub, size_limits, top, txn, users, watch,
 };
 use super::{Call, Content, Method, RequestHeader};
 
@@ -495,6 +495,38 @@ pub(super) static CALLS: &[Call] = &[
             Method::Delete,
             limits::PATH,
             "Removes a rate limit.",
+        )
+    },
+    Call {
+        answers: Content::Json(doc::limits::SizeLimitList::schema),
+        handler: || get(size_limits::list),
+        ..call(
+            ("limits", "list_size_limits"),
+            Method::Get,
+            size_limits::PATH,
+            "Lists the size limits, with the sizes of their prefixes.",
+        )
+    },
+    Call {
+        takes: Content::Json(doc::limits::SetSizeLimit::schema),
+        answers: Content::Json(doc::limits::SizeLimitList::schema),
+        handler: || post(size_limits::set),
+        ..call(
+            ("limits", "set_size_limit"),
+            Method::Post,
+            size_limits::PATH,
+            "Adds or replaces the size limit of a prefix.",
+        )
+    },
+    Call {
+        parameters: &size_limits::REMOVE,
+        answers: Content::Json(doc::limits::SizeLimitList::schema),
+        handler: || delete(size_limits::remove),
+        ..call(
+            ("limits", "remove_size_limit"),
+            Method::Delete,
+            size_limits::PATH,
+            "Removes a size limit.",
         )
     },
     Call {

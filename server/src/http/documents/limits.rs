@@ -1,4 +1,4 @@
-//! The documents of rate limits.
+//! The documents of rate limits and size limits.
 
 use raftkv_protocol::{Limits, Network};
 use serde::ser::{Serialize, SerializeMap, Serializer};
@@ -29,5 +29,17 @@ documents! {
         rate: Option<u64> = "Calls per second at each node.",
         bytes: Option<u64> = "Bytes of requests and answers per second at each node.",
         remaining_seconds: Option<Seconds> = "Time until the limit ends, if it has an end.",
+    }
+    request SetSizeLimit<'n> {
+        prefix: Octets<'n> = "Limit the size of the keys with this prefix, and of their values.",
+        max_bytes: u64 = "A write that would make the prefix larger than this is refused.",
+    }
+    answer SizeLimitList<'a> {
+        size_limits: Vec<SizeLimit<'a>> = "All size limits.",
+    }
+    answer SizeLimit<'a> {
+        prefix: Octets<'a> = "The limited prefix.",
+        max_bytes: u64 = "The limit.",
+        bytes: Option<u64> = "The present size. It is missing while a node that has just started counts it.",
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A step deletes at most [`KEYS_PER_STEP`] keys. The entry then waits for the lookup thread, which reads the
 //! keys of the next step, and the node handles heartbeats in the meantime. The keys of a lease are in memory,
-//! and so are the changes that a transaction names. Their steps are separated by empty lookups.
+//! and so are the changes that a transaction names. Their steps are separated by lookups that are empty, unless
+//! a size limit needs the lengths of the values.
 //!
 //! The size of the steps has no effect on records, events or the state hash. Between two steps the store
 //! holds a part of a revision ([`Store::is_within_entry`]). Readers then wait, the events stay in their buffer,
@@ -19,6 +20,7 @@ use raftkv_raft::simulation::{buggify, mark};
 
 use super::lookup::{ScanFound, ScanParams};
 use super::machine::Store;
+use super::sizes::is_limited;
 use crate::base::BaseView;
 use crate::effects::kind;
 use crate::error::StoreError;
@@ -148,13 +150,30 @@ impl PortionParams {
 impl Store {
     /// Deletes the keys of an ended lease at the current revision: at once, or in steps.
     pub(super) fn delete_keys(&mut self, keys: PackedKeys) {
-        if self.rules.has_chunked_apply && (keys.len() > KEYS_PER_STEP || buggify("a lease ends in steps")) {
+        let needs_steps = || {
+            let lacks_length = |key: Key| self.is_counted(&key) && self.outline(key.as_bytes()).is_none();
+            keys.len() > KEYS_PER_STEP || (!self.sizes.is_empty() && keys.keys_from(&[]).any(lacks_length))
+        };
+        if self.rules.has_chunked_apply && (needs_steps() || buggify("a lease ends in steps")) {
             mark("keys of a lease deleted in steps");
             return self.chunked.rest.push_back(Part::Keys(keys));
         }
         for key in keys.keys_from(&[]) {
+            self.shrink_by(key.as_bytes());
             self.remove(kind::DELETED, key.as_bytes(), self.revision);
         }
+    }
+
+    fn is_counted(&self, key: &Key) -> bool {
+        !self.sizes.is_empty() && is_limited(self.size_limits(), key.as_bytes())
+    }
+
+    /// The lookup before the next keys of a lease. It also has the keys that memory knows now, but may drop before the step.
+    fn lengths_wanted(&self, keys: &PackedKeys) -> ScanParams {
+        let next = keys.keys_from(&[]).take(keys_per_step(keys.len() as u64));
+        let counted = next.filter(|key| self.is_counted(key));
+        let counted = counted.map(|key| Bytes::copy_from_slice(key.as_bytes()));
+        ScanParams::Outlines(counted.collect(), Some(Box::new(ScanParams::Pause)))
     }
 
     /// The lookup that precedes the next step; `None`: no sweep is running.
@@ -165,6 +184,7 @@ impl Store {
                 max_keys: keys_per_step(*left),
                 memory: self.pin_within_entry(),
             }),
+            Part::Keys(keys) if !self.sizes.is_empty() => self.lengths_wanted(keys),
             Part::Keys(_) | Part::Replayed(_) | Part::Pause => ScanParams::Pause,
             Part::Later(_) => unreachable!("a step ends before a part that needs a lookup"),
         })
@@ -180,7 +200,9 @@ impl Store {
             (Some(Part::Keys(mut keys)), ScanFound::Pause) => {
                 let count = keys_per_step(keys.len() as u64);
                 for key in std::iter::from_fn(|| keys.pop_first()).take(count) {
+                    self.shrink_by(key.as_bytes());
                     self.remove(kind::DELETED, key.as_bytes(), revision);
+                    self.gathered.forget_outline(key.as_bytes());
                 }
                 (!keys.is_empty()).then_some(Part::Keys(keys))
             }

@@ -57,7 +57,7 @@ impl Store {
                 value,
                 condition,
                 ttl_ms,
-            } => Some(Ok(self.put(key, value, condition, ttl_ms))),
+            } => Some(self.put(key, value, condition, ttl_ms)),
             Command::Delete { key, condition } => Some(Ok(self.delete(key, condition))),
             Command::Txn(ref txn) => Some(self.transact(txn, Dialect::Native)),
             Command::EtcdTxn(ref txn) => Some(self.transact(txn, Dialect::Etcd)),
@@ -68,7 +68,12 @@ impl Store {
             } => self.execute_once(entry, idempotency_key, command),
             Command::Admin(ref change) => Some(Ok(match **change {
                 AdminCommand::Forget(forgetting) => self.forget(forgetting),
-                // The table of users also stores the rate limits, and whether there is an archive.
+                AdminCommand::RemoveSizeLimit(ref prefix) => {
+                    let answer = tables.auth.change_auth(change, context);
+                    self.sizes.remove(prefix);
+                    answer
+                }
+                // The table of users also stores the limits, and whether there is an archive.
                 _ => tables.auth.change_auth(change, context),
             })),
             Command::GrantLease { id, ttl_ms } => {
@@ -110,13 +115,14 @@ impl Store {
         }
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], condition: Condition, ttl_ms: Option<u64>) -> Answer {
+    fn put(&mut self, key: &[u8], value: &[u8], condition: Condition, ttl_ms: Option<u64>) -> Outcome {
         if condition != Condition::Always {
             let current = self.current_revision(key);
             if !holds(condition, current) {
-                return Answer::ConditionFailed { current };
+                return Ok(Answer::ConditionFailed { current });
             }
         }
+        self.grow(&self.growth_by(key, Some(value.len())))?;
         let revision = self.next_revision();
         let put = Put {
             value,
@@ -125,7 +131,7 @@ impl Store {
             lease: None,
         };
         self.write(key, put);
-        Answer::Put { revision }
+        Ok(Answer::Put { revision })
     }
 
     fn delete(&mut self, key: &[u8], condition: Condition) -> Answer {
@@ -136,6 +142,7 @@ impl Store {
         let existed = current.is_some();
         if existed {
             let revision = self.next_revision();
+            self.shrink_by(key);
             self.remove(kind::DELETED, key, revision);
         }
         Answer::Deleted {
@@ -176,6 +183,7 @@ impl Store {
     /// Applies all changes of a transaction at one revision, or none.
     fn transact(&mut self, txn: &Txn<'_>, dialect: Dialect) -> Outcome {
         let plan = self.plan(txn, dialect)?;
+        self.grow(&plan.growth)?;
         if !plan.changes.is_empty() {
             let revision = self.next_revision();
             self.effects.add(kind::TXN, revision.0);
@@ -203,6 +211,7 @@ impl Store {
     /// only before a change, so the last event of history always has the current revision.
     fn import(&mut self, floor: Revision, txn: &Txn<'_>) -> Outcome {
         let plan = self.plan(txn, Dialect::Native)?;
+        self.grow(&plan.growth)?;
         for (key, change) in &plan.changes {
             let next = self.next_revision();
             if next < floor {

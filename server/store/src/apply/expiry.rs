@@ -81,6 +81,7 @@ impl Store {
             };
             if self.expires_at(key.as_bytes(), deadline_us) {
                 let revision = self.next_revision();
+                self.shrink_by(key.as_bytes());
                 self.remove(kind::EXPIRED, key.as_bytes(), revision);
                 mark("key expired");
                 *left = left.saturating_sub(self.rules.expiry_cost(key.as_bytes()));

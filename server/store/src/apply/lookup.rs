@@ -15,6 +15,7 @@ use super::expiry::{DeadlinesFound, DeadlinesParams};
 use super::machine::{Store, decoded};
 use super::needs::{Need, tell_needs};
 use super::ranges::{GatheredRanges, RangesFound, RangesParams};
+use super::sizes::{Sizes, SizesParams};
 use crate::base::BaseView;
 use crate::error::StoreError;
 use crate::reads::state::lazy_records_of;
@@ -84,6 +85,8 @@ pub enum ScanParams {
     Deadlines(DeadlinesParams),
     /// The records of these keys without their values, in addition to another part.
     Outlines(BTreeSet<Bytes>, Option<Box<ScanParams>>),
+    /// The sizes of limited prefixes. They are also wanted while no entry waits.
+    Sizes(SizesParams),
 }
 
 /// Result of a [`ScanParams`].
@@ -102,6 +105,8 @@ pub enum ScanFound {
     Deadlines(DeadlinesFound),
     /// The records without their values, and the result of the other part.
     Outlines(Vec<(Bytes, Outline)>, Option<Box<ScanFound>>),
+    /// The sizes of the prefixes.
+    Sizes(Sizes),
 }
 
 /// Result of [`ScanParams::CachedResponses`].
@@ -122,6 +127,7 @@ impl ScanParams {
             ScanParams::Ranges(ranges) => Some(ScanFound::Ranges(Box::new(ranges.read(view.clone())?))),
             ScanParams::Portion(portion) => portion.read(view.clone())?.map(ScanFound::Portion),
             ScanParams::Deadlines(deadlines) => deadlines.read(view.clone())?.map(ScanFound::Deadlines),
+            ScanParams::Sizes(sizes) => sizes.read(view.clone())?.map(ScanFound::Sizes),
             ScanParams::Pause => Some(ScanFound::Pause),
             ScanParams::CachedResponses(keys, other) => {
                 Some(ScanFound::CachedResponses(CachedResponsesFound {
@@ -222,6 +228,11 @@ impl Gathered {
             return None;
         }
         self.records.get(key).map(Option::as_ref)
+    }
+
+    /// Drops the outline of a key that memory has a newer state of.
+    pub(super) fn forget_outline(&mut self, key: &[u8]) {
+        self.outlines.remove(key);
     }
 
     /// Returns whether the key is in a completely preloaded range.
@@ -332,6 +343,11 @@ impl Store {
     #[must_use]
     pub fn missing<'a>(&self, waiting: impl Iterator<Item = &'a Entry>) -> Missing {
         let mut missing = Missing::default();
+        if self.lacks_sizes() {
+            missing.through = Some(self.next);
+            missing.ranges = Some(Box::new(ScanParams::Sizes(self.sizes_wanted())));
+            return missing;
+        }
         let (mut due, mut cached_responses) = (self.due_keys(), BTreeSet::new());
         for entry in waiting {
             // Deadlines whose records are in memory count too, or each lookup could pass those of a whole backlog.
@@ -389,7 +405,7 @@ impl Store {
             Command::Txn(_) | Command::EtcdTxn(_) if self.rules.streams_ranges => {
                 planted!("all_values_of_a_transaction_preloaded" => return false);
                 let mut lacking = 0;
-                tell_needs(command, &mut |keys, need| {
+                tell_needs(command, self.size_limits(), &mut |keys, need| {
                     let is_open = lacking <= MAX_PRELOADED;
                     lacking +=
                         usize::from(is_open && matches!(keys, Keys::One(key) if !self.knows(key, need)));
@@ -402,7 +418,7 @@ impl Store {
 
     /// Adds the keys that a command depends on and that are not in memory.
     fn miss(&self, command: &Command<'_>, missing: &mut Missing) {
-        tell_needs(command, &mut |keys, need| {
+        tell_needs(command, self.size_limits(), &mut |keys, need| {
             if let Keys::One(key) = keys
                 && !self.knows(key, need)
             {
@@ -441,6 +457,7 @@ impl Store {
                 self.gather_scan(other.map(|other| *other));
             }
             Some(ScanFound::Deadlines(deadlines)) => self.gather_deadlines(deadlines),
+            Some(ScanFound::Sizes(sizes)) => self.sizes.extend(sizes),
             Some(found) => self.step(found),
             None => {}
         }
@@ -485,7 +502,7 @@ impl Store {
         if self.has_plan_of(entry) {
             return is_ready;
         }
-        tell_needs(command, &mut |keys, need| {
+        tell_needs(command, self.size_limits(), &mut |keys, need| {
             is_ready = is_ready
                 && match keys {
                     Keys::One(key) => self.knows(key, need),

@@ -9,6 +9,7 @@ use raftkv_raft::{Entry, EntryId, EntryKind, Index};
 
 use super::chunked::ChunkedApply;
 use super::lookup::Gathered;
+use super::sizes::Sizes;
 use crate::config::StoreConfig;
 use crate::effects::{EffectsHash, kind};
 use crate::history::{EventBlock, EventBuffer};
@@ -46,7 +47,7 @@ struct Begun {
 enum Progress {
     /// The command has not run yet. `left` more keys, leases or sessions may expire before it.
     Expiring { left: usize },
-    /// The command has run, and its sweep remains.
+    /// The command has run, and its sweep or the count of a prefix remains.
     Executed(Option<Outcome>),
 }
 
@@ -93,7 +94,7 @@ pub struct Store {
     pub(super) gathered: Gathered,
     pub(crate) tables: Tables,
     /// Index of the next entry.
-    next: Index,
+    pub(super) next: Index,
     applied: Option<EntryId>,
     begun: Option<Begun>,
     pub(super) chunked: ChunkedApply,
@@ -116,6 +117,8 @@ pub struct Store {
     pub(super) scrub: Option<ScrubParams>,
     /// Known empty ranges, which speed up scans and are not part of the state.
     pub(super) empty: KnownEmpty,
+    /// The sizes of the limited prefixes that are counted. Each has a limit.
+    pub(super) sizes: Sizes,
 }
 
 impl Store {
@@ -158,6 +161,7 @@ impl Store {
             deleted: DeletedBytes::default(),
             scrub: None,
             empty: KnownEmpty::default(),
+            sizes: Sizes::new(),
         }
     }
 
@@ -210,7 +214,7 @@ impl Store {
             id.index, self.next,
             "entries are applied in order, each exactly once"
         );
-        if self.chunked.is_running() {
+        if self.chunked.is_running() || self.lacks_sizes() {
             return Applied::Waits;
         }
         let command = match entry.kind {
@@ -267,7 +271,7 @@ impl Store {
             Progress::Expiring { left }
         } else {
             let outcome = command.and_then(|command| self.execute_with_author(entry, command));
-            if !self.chunked.is_running() {
+            if !self.chunked.is_running() && !self.lacks_sizes() {
                 return Some(outcome);
             }
             Progress::Executed(outcome)

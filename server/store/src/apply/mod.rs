@@ -13,6 +13,7 @@
 //! expiry.rs   expiry of keys, leases, sessions and idempotency keys
 //! chunked.rs  changes of many keys, applied in steps
 //! replay.rs   replay of another store
+//! sizes.rs    sizes of the prefixes with a size limit
 //! needs.rs    keys and ranges that a command depends on
 //! ranges.rs   content of the ranges that a transaction depends on
 //! lookup.rs   lookup in memory, and the keys to read from the LSM store
@@ -31,5 +32,6 @@ pub(super) mod once;
 pub(super) mod ranges;
 mod readers;
 mod replay;
+pub(super) mod sizes;
 mod txn;
 mod written;

@@ -2,8 +2,10 @@
 //! answer.
 
 use raftkv_protocol::{
-    Command, Compare, Condition, Keys, Lifetime, Op, Previous, Shape, Test, Txn, decode_command,
+    Command, Compare, Condition, Keys, Lifetime, Op, Previous, Shape, SizeLimit, Test, Txn, decode_command,
 };
+
+use super::sizes::is_limited;
 
 /// Part of a key's old record that must be known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,9 +17,10 @@ pub(super) enum Need {
 }
 
 /// Calls `tell` for all keys and ranges that `command` can depend on, whichever branch it takes. Can repeat
-/// keys.
-pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
+/// keys. The size `limits` add only single keys.
+pub(super) fn tell_needs<'a>(command: &Command<'a>, limits: &[SizeLimit], tell: &mut dyn FnMut(Keys<'a>, Need)) {
     match command {
+        Command::Put { key, .. } if is_limited(limits, key) => tell(Keys::One(key), Need::Record),
         Command::Put {
             condition: Condition::Always,
             ..
@@ -39,21 +42,21 @@ pub(super) fn tell_needs<'a>(command: &Command<'a>, tell: &mut dyn FnMut(Keys<'a
         // The records to hash are read on another thread, and no command depends on the result.
         | Command::Scrub { .. } => {}
         Command::Put { key, .. } | Command::Delete { key, .. } => tell(Keys::One(key), Need::Record),
-        Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => tell_needs_of_txn(txn, tell),
+        Command::Txn(txn) | Command::EtcdTxn(txn) | Command::Import { txn, .. } => tell_needs_of_txn(txn, limits, tell),
         Command::Once { command, .. } => {
             let command = decode_command(command).expect("a command with an idempotency key was checked");
-            tell_needs(&command, tell);
+            tell_needs(&command, limits, tell);
         }
     }
 }
 
 /// Includes both branches, because the conditions determine which one runs.
-fn tell_needs_of_txn<'a>(txn: &Txn<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
+fn tell_needs_of_txn<'a>(txn: &Txn<'a>, limits: &[SizeLimit], tell: &mut dyn FnMut(Keys<'a>, Need)) {
     for Compare { keys, test } in &txn.compare {
         tell(*keys, need_of(test));
     }
     for op in txn.then.iter().chain(&txn.otherwise) {
-        tell_needs_of_op(op, tell);
+        tell_needs_of_op(op, limits, tell);
     }
 }
 
@@ -66,7 +69,7 @@ pub(super) fn need_of(test: &Test<'_>) -> Need {
     }
 }
 
-fn tell_needs_of_op<'a>(op: &Op<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
+fn tell_needs_of_op<'a>(op: &Op<'a>, limits: &[SizeLimit], tell: &mut dyn FnMut(Keys<'a>, Need)) {
     match op {
         Op::Select { query, .. } if query.at.is_some() => {}
         Op::Select { keys, .. } => tell(*keys, Need::Whole),
@@ -82,6 +85,7 @@ fn tell_needs_of_op<'a>(op: &Op<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
             ..
         }
         | Op::Increment { key, .. } => tell(Keys::One(key), Need::Record),
+        Op::Put { key, .. } if is_limited(limits, key) => tell(Keys::One(key), Need::Record),
         Op::Put { .. } => {}
         Op::Delete {
             keys,
@@ -101,7 +105,7 @@ fn tell_needs_of_op<'a>(op: &Op<'a>, tell: &mut dyn FnMut(Keys<'a>, Need)) {
             shape: Shape::Records | Shape::KeysOnly,
             ..
         } => tell(*keys, Need::Whole),
-        Op::Txn(encoded) => tell_needs_of_txn(&nested(encoded), tell),
+        Op::Txn(encoded) => tell_needs_of_txn(&nested(encoded), limits, tell),
     }
 }
 

@@ -25,7 +25,7 @@ fn stored_key(key: &[u8], owner: Option<Owner>) -> Cow<'_, [u8]> {
 /// only use is to take the key.
 fn is_repeated(command: &Command<'_>, outcome: &Outcome) -> bool {
     matches!(command, Command::Txn(txn) | Command::EtcdTxn(txn) if txn.only_reads() && *txn != Txn::default())
-        || matches!(outcome, Err(failure) if failure.code == ErrorCode::Overloaded)
+        || matches!(outcome, Err(failure) if matches!(failure.code, ErrorCode::Overloaded | ErrorCode::NoSpace))
 }
 
 impl Store {

@@ -297,7 +297,7 @@ pub(super) fn names_ranges(command: &[u8]) -> bool {
 fn named_in(command: &[u8]) -> Vec<KeySpan> {
     let mut ranges = Vec::new();
     if let Ok(command) = decode_command(command) {
-        tell_needs(&command, &mut |keys, _| {
+        tell_needs(&command, &[], &mut |keys, _| {
             if let Keys::Range { from, to } = keys {
                 ranges.push(KeySpan {
                     from: Bytes::copy_from_slice(from),

@@ -181,11 +181,6 @@ impl Store {
         self.tables.lease_callers()
     }
 
-    /// Returns whether a new lease is charged to the client that grants it, whatever its id is.
-    pub fn charges_callers(&self) -> bool {
-        self.rules.charges_callers
-    }
-
     /// Answers a question about what is charged to clients.
     pub fn holdings(&self, question: &HoldingsQuestion) -> Holdings {
         self.tables.holdings(question)

@@ -111,6 +111,8 @@ impl Store {
         if revision.0 > self.revision.0 + 1 {
             self.skip_to(revision);
         }
+        // A replay reads no old records, so the prefixes are counted again after it.
+        self.sizes.clear();
         self.revision = revision;
         self.effects.add(kind::TXN, revision.0);
         let former_lease = self.tables.leases.lease_of(key);

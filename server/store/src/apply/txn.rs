@@ -26,6 +26,7 @@ use raftkv_raft::simulation::{mark, mutant, planted};
 
 use super::machine::Store;
 use super::needs::{Need, need_of, nested};
+use super::sizes::{Growth, is_limited};
 use super::written::{Fate, Written};
 use crate::reads::empty_ranges::EmptyRange;
 use crate::records::record::{LazyRecord, Lineage, Stored, Value};
@@ -60,6 +61,7 @@ pub(super) struct Plan<'a> {
     pub(super) results: Vec<OpResult>,
     /// Ranges that are empty after the transaction.
     pub(super) cleared: Vec<EmptyRange>,
+    pub(super) growth: Growth,
 }
 
 impl Store {
@@ -121,6 +123,7 @@ struct Planner<'s, 'a, S> {
     deleted: (u64, u64),
     /// Size of the values that puts have kept.
     kept_bytes: usize,
+    growth: Growth,
     /// Rest of the limit for the answer.
     room: Room,
 }
@@ -139,6 +142,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             listed_bytes: 0,
             deleted: (0, 0),
             kept_bytes: 0,
+            growth: Growth::default(),
             room: Room::of(before.rules),
         }
     }
@@ -149,6 +153,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
         let plan = Plan {
             changes: self.changes,
             cleared: self.cleared,
+            growth: self.growth,
             branch,
             results,
         };
@@ -313,7 +318,9 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
 
     fn delete(&mut self, key: &'a [u8], previous: Previous) -> Result<OpResult, Stop> {
         let previous = self.previous(key, previous)?;
-        let is_there = self.current(key, Need::Record)?.is_some();
+        let length = self.current(key, Need::Record)?.map(|old| old.value.len());
+        self.growth.add(self.source.size_limits(), key, [length, None]);
+        let is_there = length.is_some();
         if self.dialect == Dialect::Native || self.written.fate(key) != Fate::Gone {
             self.written.delete(key)?;
         }
@@ -337,8 +344,10 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
         let max_keys = rules.max_range_keys - self.listed.len();
         let max_bytes = rules.max_range_bytes - self.listed_bytes;
         let (mut listed, mut count, mut key_bytes, mut bytes) = (Vec::new(), 0, 0, 0);
+        let (source, mut growth) = (self.source, std::mem::take(&mut self.growth));
         self.each(Keys::Range { from, to }, Need::Whole, &mut |key, stored| {
             best.offer(key, stored)?;
+            growth.add(source.size_limits(), key, [Some(stored.value.len()), None]);
             count += 1;
             key_bytes += key.len() as u64;
             bytes += key.len() + stored.value.len();
@@ -347,6 +356,7 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             }
             Ok(ControlFlow::Continue(()))
         })?;
+        self.growth = growth;
         let previous = self.answered(best)?;
         self.written.delete_range(from, to)?;
         let is_listed = listed.len() == count && (count == 0 || !self.source.prefers_steps());
@@ -446,6 +456,13 @@ impl<'s, 'a, S: Source> Planner<'s, 'a, S> {
             self.written
                 .put(key, place)
                 .inspect_err(|_| mark("transaction: refused half-way"))?;
+        }
+        let limits = self.source.size_limits();
+        if let Change::Put { value, .. } = &change
+            && is_limited(limits, key)
+        {
+            let old = self.source.get(key, Need::Record)?.map(|old| old.value.len());
+            self.growth.add(limits, key, [old, Some(value.len())]);
         }
         self.changes.push((Cow::Borrowed(key), change));
         Ok(())

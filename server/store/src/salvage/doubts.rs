@@ -6,7 +6,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Command, Condition, KeySpan, Keys, LeaseId, Lifetime, Op, Part, Previous, Replay, Revision, Test, Txn,
+    Command, Condition, KeySpan, Keys, LeaseId, Lifetime, Op, Part, Previous, Replay, Revision, SizeLimit, Test, Txn,
     decode_command,
 };
 use raftkv_raft::Stamp;
@@ -151,6 +151,20 @@ impl Doubts {
             && !is_retry
             && !command.used_leases().iter().any(is_unknown)
             && self.has_records(command, hidden)
+    }
+
+    /// Returns whether the size limits decide about the command as they truly did: all keys of the prefixes into which it can
+    /// put are known.
+    pub(super) fn has_sizes(&self, command: &Command<'_>, limits: &[SizeLimit], hidden: Hidden<'_>) -> bool {
+        let mut has_all = true;
+        tell_writes(command, &mut |keys| {
+            let Keys::One(key) = keys else { return };
+            for limit in limits.iter().filter(|limit| key.starts_with(&limit.prefix)) {
+                let KeySpan { from, to } = &KeySpan::prefix(&limit.prefix);
+                has_all &= self.known(Keys::Range { from, to: to.as_deref() }, hidden) != Known::Nothing;
+            }
+        });
+        has_all || !command.grows_the_store()
     }
 
     fn has_records(&self, command: &Command<'_>, hidden: Hidden<'_>) -> bool {

@@ -163,7 +163,10 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
         }
         let hidden = |key: &[u8]| is_hidden(self.old, &self.copied, key);
         let is_confirmed = guard_of(entry).is_none_or(|guard| store.auth().confirm(&guard).is_ok());
-        if !is_unknown && self.doubts.decides(&entry.stamp, &command, is_confirmed, &hidden) {
+        if !is_unknown
+            && self.doubts.decides(&entry.stamp, &command, is_confirmed, &hidden)
+            && self.doubts.has_sizes(&command, store.auth().size_limits(), &hidden)
+        {
             return Verdict::Decided;
         }
         self.give_up(store, entry, &command);

@@ -1,4 +1,4 @@
-//! The table of users, roles, named tokens and rate limits.
+//! The table of users, roles, named tokens and limits.
 //!
 //! ```text
 //! 9 0          the settings: switch, auth revision, public keys
@@ -7,6 +7,7 @@
 //! 9 3 hash     a token
 //! 9 4          all rate limits
 //! 9 5          present if the cluster has an archive
+//! 9 6          all size limits
 //! ```
 //! A value is a format version and the item in postcard. `auth/changes.rs` executes the commands,
 //! `auth/guards.rs` refuses requests whose rights have ended, and `auth/login_key.rs` keeps the key out of backups.
@@ -16,6 +17,7 @@ mod guards;
 mod limits;
 pub(crate) mod login_key;
 mod losses;
+mod size_limits;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +27,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use raftkv_protocol::{
-    AdminCommand, Answer, AuthAnswer, KeySpan, Owner, Password, Permission, ROOT, SigningKey, StoredToken,
+    AdminCommand, Answer, AuthAnswer, KeySpan, Owner, Password, Permission, ROOT, SigningKey, SizeLimit, StoredToken,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,7 @@ const ROLE: u8 = 2;
 const TOKEN: u8 = 3;
 const LIMITS: u8 = 4;
 const ARCHIVE: u8 = 5;
+const SIZE_LIMITS: u8 = 6;
 
 /// LSM key of the settings. Each change of the table writes this row.
 pub(crate) const SETTINGS_ROW: &[u8] = &[AUTH, SETTINGS];
@@ -121,6 +124,7 @@ pub struct AuthState {
     limits: Arc<Vec<StoredLimit>>,
     /// The first deadline among `limits`.
     next_deadline_us: Option<u64>,
+    size_limits: Arc<Vec<SizeLimit>>,
     /// Stored here because snapshots, backups and archives all have this table.
     expects_archive: bool,
     /// Size of the rows of users, roles and tokens, in bytes.
@@ -219,7 +223,7 @@ impl AuthState {
             .chain(users)
             .chain(roles)
             .chain(tokens)
-            .chain([self.limits_row(), self.archive_row()]);
+            .chain([self.limits_row(), self.archive_row(), self.size_limits_row()]);
         rows.filter_map(|row| Some((row.key, row.value?))).collect()
     }
 
@@ -338,6 +342,7 @@ impl Table for AuthTable {
             }
             LIMITS => self.state.set_limits(decode(value)?),
             ARCHIVE => self.state.expects_archive = decode(value)?,
+            SIZE_LIMITS => self.state.size_limits = Arc::new(decode(value)?),
             _ => return Err("a row of the users has an unknown kind"),
         }
         Ok(())

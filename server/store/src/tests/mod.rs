@@ -23,6 +23,7 @@ mod replaced;
 mod replay;
 pub(super) mod rig;
 mod rules;
+mod sizes;
 mod sweeps;
 mod trimmed;
 mod values;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use raftkv_log::disk::SimulatedDisk;
 use raftkv_model::{Listed, Outcome};
-use raftkv_protocol::{KeySpan, LeaseId, Order, Record, Revision};
+use raftkv_protocol::{KeySpan, LeaseId, Order, PrefixSize, Record, Revision};
 use raftkv_raft::Index;
 use raftkv_store::base::{Base, TwinBase, TwinView};
 use raftkv_store::history::{History, HistoryError, Known, Layers, Past};
@@ -53,6 +53,7 @@ pub(super) fn listed_users(state: &AuthState) -> Listed {
                 )
             })
             .collect(),
+        size_limits: state.size_limits().iter().map(|limit| (limit.prefix.clone(), limit.max_bytes)).collect(),
     }
 }
 
@@ -193,6 +194,13 @@ impl Observer {
         let applied = store.applied().map_or(0, Index::get);
         if let Err(what) = self.check_leases(applied, store) {
             self.violate("I7", Some(slot), format!("at index {applied} {what}"));
+        }
+        for PrefixSize { limit, bytes, .. } in store.prefix_sizes() {
+            let expected = self.model.size_at(&limit.prefix, store.revision().0);
+            if bytes.is_some_and(|bytes| bytes != expected) {
+                let what = format!("has the size {bytes:?} for {limit:?} at index {applied}, the model {expected}");
+                self.violate("I7", Some(slot), what);
+            }
         }
         let (oldest_kept, expected) = (store.oldest_kept().0, self.model.oldest_kept_at_index(applied));
         if Some(oldest_kept) != expected {

@@ -17,7 +17,7 @@
 //! That command comes soon under a leader that no fault affects, and at the latest when the cluster is at rest (I20).
 
 use raftkv_model::{Done, Outcome, ProposalId};
-use raftkv_protocol::{
+use raftkv_protocol::{Reason, 
     Answer, AuthAnswer, Command, ErrorCode, Failure, Holdings, Response, Revision, decode_command,
 };
 use raftkv_raft::simulation::mark;
@@ -280,9 +280,10 @@ fn modelled(outcome: &Result<Answer, Failure>) -> Outcome {
     }
 }
 
-/// Returns whether an error code comes from the state machine, and not from a node that could not ask it.
-pub(crate) fn is_outcome(code: ErrorCode) -> bool {
-    match code {
+/// Returns whether a failure comes from the state machine, and not from a node that could not ask it.
+pub(crate) fn is_outcome(failure: &Failure) -> bool {
+    match failure.code {
+        ErrorCode::NoSpace => Reason::of(failure) == Some(Reason::SizeLimit),
         ErrorCode::BadRequest
         | ErrorCode::SessionExpired
         | ErrorCode::LeaseNotFound
@@ -296,7 +297,6 @@ pub(crate) fn is_outcome(code: ErrorCode) -> bool {
         ErrorCode::RevisionMismatch
         | ErrorCode::Overloaded
         | ErrorCode::NoLeader
-        | ErrorCode::NoSpace
         | ErrorCode::OutcomeUnknown
         | ErrorCode::NotLeader
         | ErrorCode::NotServing

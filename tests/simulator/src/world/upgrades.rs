@@ -5,10 +5,11 @@
 //! | build | serves at | reports as its highest version |
 //! |---|---|---|
 //! | old | any version | the old one. It could not decode data of a higher version, so it is a violation if it has to |
-//! | previous, like 0.8.0 | any version | the highest one |
+//! | previous, which raises nothing | any version | the highest one |
 //! | present | the lowest serving version, to which it raises the cluster (R173) | the highest one |
 //!
-//! The present build refuses the old one, so the two never run at the same time.
+//! The present build refuses the old one, so the two never run at the same time. An old build with version 7 beside the
+//! previous one stands for a rolling upgrade from 0.8.0.
 
 use fastrand::Rng;
 use raftkv_log::membership::{Membership, cluster_version_in};

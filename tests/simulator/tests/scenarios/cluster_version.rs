@@ -38,7 +38,7 @@ fn assert_refused(cluster: &mut Cluster, machine: usize, request: Request, reaso
 
 #[test]
 fn a_new_cluster_has_the_highest_version_that_all_founders_can_apply() {
-    assert_eq!(versions(&mut with_old_builds(&[])), [7, 7, 7]);
+    assert_eq!(versions(&mut with_old_builds(&[])), [8, 8, 8]);
     assert_eq!(versions(&mut with_old_builds(&[2])), [1, 1, 1]);
 }
 

@@ -12,6 +12,7 @@ mod proxies;
 mod quotas;
 mod rate_limits;
 mod rate_zero;
+mod size_limits;
 mod strangers;
 mod tls;
 mod tokens;

@@ -1,9 +1,9 @@
-//! Rate limits, for `kvctl limit`, `status` and `top`.
+//! Rate limits and size limits, for `kvctl limit`, `status` and `top`.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftkv_client::{Client, LimitScope, RateLimit};
+use raftkv_client::{Client, LimitScope, PrefixSize, RateLimit};
 use serde_json::{Map, Value};
 
 use super::escape::in_quotes;
@@ -93,5 +93,20 @@ pub(crate) fn object(limit: &RateLimit) -> Value {
             .into_iter()
             .filter_map(|(name, value)| Some((name.to_owned(), value?))),
     );
+    Value::Object(object)
+}
+
+/// Describes a size limit, such as `size 100.0 MiB, 12.5 MiB used`.
+pub(crate) fn size(size: &PrefixSize) -> String {
+    let used = size.bytes.map(|bytes| format!(", {} used", super::size(bytes)));
+    format!("size {}{}", super::size(size.limit.max_bytes), used.unwrap_or_default())
+}
+
+/// Returns the fields of `GET /v1/size-limits`.
+pub(crate) fn object_of_size(size: &PrefixSize) -> Value {
+    let mut object = Map::new();
+    super::insert_bytes(&mut object, "prefix", &size.limit.prefix);
+    object.insert("max_bytes".to_owned(), size.limit.max_bytes.into());
+    object.extend(size.bytes.map(|bytes| ("bytes".to_owned(), bytes.into())));
     Value::Object(object)
 }

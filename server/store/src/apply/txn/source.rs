@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use raftkv_protocol::{ErrorCode, Failure, Keys, LeaseId, Record, Revision};
+use raftkv_protocol::{ErrorCode, Failure, Keys, LeaseId, Record, Revision, SizeLimit};
 
 use super::lease_not_found;
 use super::work::Work;
@@ -52,6 +52,8 @@ pub(super) trait Source {
     fn load(&self, key: &[u8], record: &LazyRecord) -> Result<Bytes, Stop>;
 
     fn work(&self) -> &Work;
+
+    fn size_limits(&self) -> &[SizeLimit];
 
     /// Adds keys that the transaction has put to the work of the next scan.
     fn count_own(&self, keys: usize);
@@ -173,6 +175,10 @@ impl Source for Memory<'_> {
 
     fn work(&self) -> &Work {
         &self.work
+    }
+
+    fn size_limits(&self) -> &[SizeLimit] {
+        self.store.size_limits()
     }
 
     fn count_own(&self, keys: usize) {

@@ -7,10 +7,11 @@
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Command, Dialect, ErrorCode, Failure, KeySpan, LeaseId, Lifetime, Op, Order, Revision, Spans, Txn,
+    Command, Dialect, ErrorCode, Failure, KeySpan, LeaseId, Lifetime, Op, Order, Revision, SizeLimit, Spans, Txn,
     decode_inner, key_after,
 };
 use raftkv_raft::Entry;
@@ -40,6 +41,7 @@ const SLICED_BYTES: usize = 8 << 10;
 pub(crate) struct Unplanned {
     command: Bytes,
     before: Moment,
+    size_limits: Arc<Vec<SizeLimit>>,
     /// Failures of the puts that cannot attach their key to their lease.
     refusals: BTreeMap<(LeaseId, Vec<u8>), Failure>,
 }
@@ -74,6 +76,7 @@ impl Unplanned {
                 log_time_us: store.log_time_of(entry),
                 ..Moment::of(store)
             },
+            size_limits: Arc::clone(store.auth().size_limits()),
             refusals: BTreeMap::new(),
         };
         unplanned.check_leases(&Memory::of(store), &txn);
@@ -154,6 +157,7 @@ fn owned(plan: Plan<'_>) -> Plan<'static> {
         branch: plan.branch,
         results: plan.results,
         cleared: plan.cleared,
+        growth: plan.growth,
     }
 }
 
@@ -239,6 +243,10 @@ impl<V: BaseView> Source for View<'_, V> {
 
     fn work(&self) -> &Work {
         &self.work
+    }
+
+    fn size_limits(&self) -> &[SizeLimit] {
+        &self.unplanned.size_limits
     }
 
     fn count_own(&self, keys: usize) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftkv_protocol::{
     AdminCommand, AuthError, AuthImport, MAX_AUTH_NAME_BYTES, Owner, Password, Permission, PermissionKind,
-    ROOT, SigningKey, StoredToken,
+    ROOT, SigningKey, SizeLimit, StoredToken,
 };
 
 use super::{AuthState, Rows, Settings, StoredLimit, Token, User};
@@ -122,6 +122,14 @@ impl Draft<'_> {
                 .state
                 .limits_without(scope)
                 .map(|limits| self.put_limits(limits)),
+            AdminCommand::SetSizeLimit(limit) => {
+                let limits = self.state.size_limits_with(limit);
+                limits.map(|limits| self.put_size_limits(limits))
+            }
+            AdminCommand::RemoveSizeLimit(prefix) => {
+                let limits = self.state.size_limits_without(prefix);
+                limits.map(|limits| self.put_size_limits(limits))
+            }
             &AdminCommand::ExpectArchive(expects) => {
                 if std::mem::replace(&mut self.state.expects_archive, expects) != expects {
                     let Row { key, value } = self.state.archive_row();
@@ -413,6 +421,14 @@ impl Draft<'_> {
         if limits != self.state.limits() {
             self.state.set_limits(limits);
             let Row { key, value } = self.state.limits_row();
+            self.rows.insert(key, value);
+        }
+    }
+
+    fn put_size_limits(&mut self, limits: Vec<SizeLimit>) {
+        if limits != *self.state.size_limits {
+            self.state.size_limits = Arc::new(limits);
+            let Row { key, value } = self.state.size_limits_row();
             self.rows.insert(key, value);
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RaftBody, Response, decode_command};
+use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RaftBody, Reason, Response, decode_command};
 use raftkv_raft::{EntryKind, Index, NodeId, RoleName, Time};
 use raftkv_replica::{ForwardOutcome, Gate, Input, Output, PartOutcome, Replica, Token};
 
@@ -50,7 +50,7 @@ pub(super) struct Space {
 }
 
 fn is_no_space(response: &Response) -> bool {
-    matches!(&response.outcome, Err(failure) if failure.code == ErrorCode::NoSpace)
+    matches!(&response.outcome, Err(failure) if failure.code == ErrorCode::NoSpace && Reason::of(failure).is_none())
 }
 
 /// Returns whether these outputs write a put after the entry `last`.

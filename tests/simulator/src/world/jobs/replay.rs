@@ -193,7 +193,7 @@ impl Task for Replayer {
             Err(failure) if failure.message.ends_with("cluster-version raise") => {
                 return observer.proposal_too_new(sent.proposal);
             }
-            Err(failure) if !is_outcome(failure.code) => return observer.proposal_failed(sent.proposal),
+            Err(failure) if !is_outcome(failure) => return observer.proposal_failed(sent.proposal),
             Ok(_) | Err(_) => observer.proposal_answered(by, sent.proposal, sent.floor, response),
         }
         if sent.is_old {

@@ -345,7 +345,7 @@ impl World {
         match reply {
             Reply::Answered { by, response } => match &response.outcome {
                 Err(failure) if failure.code == ErrorCode::OutcomeUnknown => self.call_unknown(name),
-                Err(failure) if !is_outcome(failure.code) => self.call_failed(name, &sent),
+                Err(failure) if !is_outcome(failure) => self.call_failed(name, &sent),
                 Ok(_) | Err(_) => {
                     self.check_call(by, &sent, &response);
                     self.call_over(name, &sent, &response);

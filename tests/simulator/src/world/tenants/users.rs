@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use raftkv_protocol::{
     AdminCommand, AuthImport, CheckedCommand, Guard, ImportedUser, KeySpan, LimitScope, Password, Permission,
-    PermissionKind, ROOT, RateLimit, Request, StoredToken,
+    PermissionKind, ROOT, RateLimit, Request, SizeLimit, StoredToken,
 };
 use raftkv_store::AuthState;
 
@@ -73,9 +73,22 @@ pub(in super::super) fn change(draw: u32) -> CheckedCommand {
     })
 }
 
-/// Draws a change of the rate limits. Half of the limits end within the run.
+/// Draws a change of the size limits. Their prefixes are nested, and their sizes reach from less than one key to all.
+fn change_size_limit(rng: &mut Rng) -> CheckedCommand {
+    let prefix = ["t", "text", "text0", "text/", "number"][rng.usize(..5)];
+    let magnitude = 1 << rng.u32(4..13);
+    CheckedCommand::auth(match rng.u32(..4) {
+        0 => AdminCommand::RemoveSizeLimit(prefix.into()),
+        _ => AdminCommand::SetSizeLimit(SizeLimit::new(prefix, rng.u64(..magnitude))),
+    })
+}
+
+/// Draws a change of the limits. Half of the rate limits end within the run.
 pub(super) fn change_limit(draw: u32) -> CheckedCommand {
     let rng = &mut Rng::with_seed(u64::from(draw));
+    if rng.bool() {
+        return change_size_limit(rng);
+    }
     let scope = match rng.u32(..3) {
         0 => LimitScope::User(user(rng.usize(..USERS))),
         1 => LimitScope::Address(std::net::IpAddr::from([10, 0, 0, 1]).into()),
