@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use raftkv_protocol::{
     AdminCommand, Answer, AuthAnswer, AuthError, AuthImport, AuthRequest, AuthStatus, Identity, KeySpan,
-    LimitScope, Permission, PermissionKind, PrefixSize, RateLimit, Reason, Request, Role, Secret, SizeLimit, StoredToken, TokenInfo,
-    UserInfo,
+    LimitScope, Permission, PermissionKind, PrefixSize, RateLimit, Reason, Request, Role, Secret, SizeLimit,
+    StoredToken, TokenInfo, UserInfo,
 };
 use raftkv_tls::token::{Token, TokenError, TokenHash};
 use thiserror::Error;
@@ -280,7 +280,9 @@ impl Auth {
         match self.ask(AuthRequest::SizeLimits).await {
             Ok(AuthAnswer::SizeLimits(sizes)) => Ok(sizes),
             Ok(other) => Err(wrong("size limits", other, Applied::No)),
-            Err(AuthFailure::Request(Error::Rejected(failure))) if Reason::of(&failure) == Some(Reason::VersionTooLow) => {
+            Err(AuthFailure::Request(Error::Rejected(failure)))
+                if Reason::of(&failure) == Some(Reason::VersionTooLow) =>
+            {
                 Ok(Vec::new())
             }
             Err(failure) => Err(failure),

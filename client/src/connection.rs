@@ -13,10 +13,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use raftkv_protocol::{ClusterVersion, ErrorCode, Reason, 
-    Address, ClusterId, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure, FrameDecoder, FrameError,
-    Limits, ProtocolError, Rejection, RejectionCode, Request, RequestId, Response, decode_response,
-    encode_request,
+use raftkv_protocol::{
+    Address, ClusterId, ClusterVersion, ConnectionContext, ErrorCode, FRAME_HEADER_BYTES, Failure,
+    FrameDecoder, FrameError, Limits, ProtocolError, Reason, Rejection, RejectionCode, Request, RequestId,
+    Response, decode_response, encode_request,
 };
 use raftkv_tls::token::Token;
 use raftkv_tls::{Addresses, ClientTls, HandshakeError, Stream};
@@ -431,7 +431,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{ClusterVersion, ErrorCode, Reason, AuthRequest, BASE_FEATURES, Secret};
+    use raftkv_protocol::{AuthRequest, BASE_FEATURES, ClusterVersion, ErrorCode, Reason, Secret};
     use tokio::net::TcpListener;
 
     use super::*;

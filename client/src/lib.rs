@@ -157,9 +157,10 @@ pub use raftkv_protocol::{
     Grouping, HistoryEpoch, HistoryPage, Identity, ImportedUser, KeySpan, KeyValue, LeaderHint, LeaseId,
     LeaseState, LimitScope, Load, LoginMethod, MAX_TXN_KEYS, Member, MemberCommand, MemberId, Network,
     NetworkError, NodeInfo, NodeName, OpResult, Order, Password, PasswordHash, Permission, PermissionKind,
-    PrefixSize, Promotion, RateLimit, SizeLimit, ReadBasis, Record, Relation, Repair, RepairKind, RepairStep, Reservation, Revision,
-    Revisions, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, Status, StoredToken, TokenInfo, Top,
-    TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent, WhenSlow,
+    PrefixSize, Promotion, RateLimit, ReadBasis, Record, Relation, Repair, RepairKind, RepairStep,
+    Reservation, Revision, Revisions, Role, RoleName, RuleSource, ScrubPass, ScrubState, Shape, SizeLimit,
+    Status, StoredToken, TokenInfo, Top, TxnResult, UndoAction, Usage, UsageEntry, UserInfo, WatchEvent,
+    WhenSlow,
 };
 pub use raftkv_tls::token::{Token, TokenError};
 pub use raftkv_tls::{TlsError, TlsFiles};

@@ -8,7 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{Address, Answer, AuthRequest, ErrorCode, Failure, Reason, Request, Response, ScrubCommand};
+use raftkv_protocol::{
+    Address, Answer, AuthRequest, ErrorCode, Failure, Reason, Request, Response, ScrubCommand,
+};
 use tokio::time::Instant;
 
 use crate::call::{Delivery, Undelivered};

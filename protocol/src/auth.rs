@@ -116,7 +116,9 @@ impl AuthRequest {
     pub fn features(&self) -> u64 {
         match self {
             AuthRequest::SizeLimits
-            | AuthRequest::Change(AdminCommand::SetSizeLimit(_) | AdminCommand::RemoveSizeLimit(_)) => SIZE_LIMITS,
+            | AuthRequest::Change(AdminCommand::SetSizeLimit(_) | AdminCommand::RemoveSizeLimit(_)) => {
+                SIZE_LIMITS
+            }
             _ => 0,
         }
     }

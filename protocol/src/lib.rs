@@ -88,12 +88,12 @@ mod watch;
 mod wire;
 
 pub use auth::guard::with_guard;
-pub use auth::{MAX_SIZE_LIMITS, PrefixSize, SizeLimit, 
+pub use auth::{
     AdminCommand, AuthAnswer, AuthError, AuthImport, AuthRequest, AuthStatus, Guard, Identity, ImportedUser,
     LOGIN_TOKEN_PREFIX, LimitScope, LoginMethod, MAX_AUTH_NAME_BYTES, MAX_LIMITED_PREFIX_BYTES,
-    MAX_PASSWORD_BYTES, MAX_RATE_LIMITS, Network, NetworkError, Password, PasswordHash, Permission,
-    PermissionKind, ROOT, RateLimit, Role, RuleSource, Secret, SigningKey, StoredToken, TokenInfo, UserInfo,
-    split_guard,
+    MAX_PASSWORD_BYTES, MAX_RATE_LIMITS, MAX_SIZE_LIMITS, Network, NetworkError, Password, PasswordHash,
+    Permission, PermissionKind, PrefixSize, ROOT, RateLimit, Role, RuleSource, Secret, SigningKey, SizeLimit,
+    StoredToken, TokenInfo, UserInfo, split_guard,
 };
 pub use author::Author;
 pub use backup::{BackupPiece, BackupRequest};

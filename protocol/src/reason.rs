@@ -132,7 +132,11 @@ impl Reason {
     /// The failure for [`Reason::SizeLimit`], for a write that would add `growth` bytes to a prefix of this size.
     #[must_use]
     pub fn size_limit(limit: &SizeLimit, bytes: u64, growth: u64) -> Failure {
-        let (start, prefix, max) = (Reason::SizeLimit.text(), limit.prefix.escape_ascii(), limit.max_bytes);
+        let (start, prefix, max) = (
+            Reason::SizeLimit.text(),
+            limit.prefix.escape_ascii(),
+            limit.max_bytes,
+        );
         let message = format!(
             "{start} \"{prefix}\" is {max} bytes; it has {bytes}, and this write would add {growth}, so nothing was \
              changed. Delete keys there, or have an administrator raise the limit"

@@ -62,7 +62,7 @@ impl AccessList {
     /// # Errors
     /// The number of the first invalid line, and the reason.
     pub fn parse(bytes: &[u8]) -> Result<AccessList, (usize, String)> {
-        parse(decode(bytes).map_err(|error| (error.line(), error.to_string()))?)
+        parse(&decode(bytes).map_err(|error| (error.line(), error.to_string()))?)
     }
 }
 
@@ -70,7 +70,7 @@ impl AccessList {
 /// descriptions without content of the file.
 #[must_use]
 pub fn doubtful_lines(text: &str) -> Vec<(usize, &'static str)> {
-    let lines = lines(text);
+    let lines = text.lines();
     let with_permissions = lines.clone().filter(|line| words(line).nth(1) != Some("token"));
     let names = with_permissions.filter_map(|line| words(line).next()).collect();
     (1..)
@@ -82,16 +82,11 @@ pub fn doubtful_lines(text: &str) -> Vec<(usize, &'static str)> {
 /// Returns the lines of `old` that `new` has too, apart from spacing and comments.
 #[must_use]
 pub fn common_lines(old: &str, new: &str) -> String {
-    let [old, new] = [old, new].map(lines);
+    let [old, new] = [old, new].map(str::lines);
     let present: BTreeSet<Vec<&str>> = new.map(|line| words(line).collect()).collect();
     old.filter(|line| present.contains(&words(line).collect::<Vec<_>>()))
         .flat_map(|line| [line, "\n"])
         .collect()
-}
-
-/// The lines of a text that may still have its byte-order mark.
-fn lines(text: &str) -> std::str::Lines<'_> {
-    decode(text.as_bytes()).unwrap_or(text).lines()
 }
 
 /// Words of a line without its comment.

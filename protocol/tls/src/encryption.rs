@@ -18,7 +18,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use thiserror::Error;
 
 pub use self::sink::Sink;
-use crate::text::without_mark;
+use crate::text::follow_mark;
 
 const MAGIC: &[u8] = b"age-encryption.org/";
 const ARMOR: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
@@ -173,8 +173,8 @@ impl SecretKeys {
         } else if content.len() as u64 > LONGEST_KEY_FILE {
             return Err(format!("is larger than 1 MiB: {ADVICE}"));
         }
-        let content = without_mark(content).map_err(|error| format!("cannot be read: {error}"))?;
-        let (text, before) = (String::from_utf8_lossy(content), self.0.len());
+        let content = follow_mark(content).map_err(|error| format!("cannot be read: {error}"))?;
+        let (text, before) = (String::from_utf8_lossy(&content), self.0.len());
         for (number, line) in (1..).zip(text.lines().map(str::trim)) {
             if let Ok(key) = line.parse::<x25519::Identity>() {
                 self.0.push(Box::new(key));

@@ -10,7 +10,7 @@ use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::TlsError;
-use crate::text::without_mark;
+use crate::text::follow_mark;
 
 /// The content of a file, with its path for errors.
 pub(crate) struct PemFile<'a> {
@@ -20,7 +20,7 @@ pub(crate) struct PemFile<'a> {
 
 impl PemFile<'_> {
     pub(crate) fn read(path: &Path) -> Result<PemFile<'_>, TlsError> {
-        let bytes = std::fs::read(path).and_then(|bytes| Ok(without_mark(&bytes)?.to_vec()));
+        let bytes = std::fs::read(path).and_then(|bytes| Ok(follow_mark(&bytes)?.into_owned()));
         let bytes = bytes.map_err(|source| TlsError::Read {
             path: path.to_owned(),
             source,

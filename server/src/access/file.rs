@@ -204,7 +204,8 @@ impl Access {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, AccessError> {
-    settled(|| fs::read(path), || thread::sleep(WRITING_PAUSE)).map_err(|source| AccessError::Read {
+    let text = || Ok(raftkv_tls::text::follow_mark(&fs::read(path)?)?.into_owned());
+    settled(text, || thread::sleep(WRITING_PAUSE)).map_err(|source| AccessError::Read {
         path: path.to_owned(),
         source,
     })
@@ -379,7 +380,7 @@ mod tests {
     #[test]
     fn text_in_another_coding_is_named_with_its_line() {
         for (bytes, line, coding) in [
-            (&b"\xff\xfeo\0p\0s\0"[..], 1, "UTF-16"),
+            (&b"o\0p\0s\0"[..], 1, "UTF-16"),
             (b"ops admin\nm\xfcller read *\n", 2, "not UTF-8"),
         ] {
             let (at, said) = Access::parse(bytes).expect_err("another coding");

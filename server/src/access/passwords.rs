@@ -334,7 +334,8 @@ fn matches_file(path: &Path, password: &[u8]) -> io::Result<bool> {
     file.take(1024).read_to_end(&mut content)?;
     let key = hmac::Key::new(hmac::HMAC_SHA256, RESCUE_FILE.as_bytes());
     let matches = |text: &[u8]| hmac::verify(&key, password, hmac::sign(&key, text).as_ref()).is_ok();
-    let text = raftkv_tls::text::without_mark(&content)?.trim_ascii();
+    let text = raftkv_tls::text::follow_mark(&content)?;
+    let text = text.trim_ascii();
     match password_doubt(&String::from_utf8_lossy(text)) {
         Some(doubt) => Err(io::Error::other(format!(
             "the whole file is the password, and it {doubt}: write only the password into it, as UTF-8"

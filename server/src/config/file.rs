@@ -64,7 +64,7 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
             "the lines end in CR alone: save the file with LF or CRLF",
         ));
     }
-    Ok(text.to_owned())
+    Ok(text)
 }
 
 /// Converts a TOML value to the values of a flag.

@@ -48,7 +48,9 @@ pub(super) fn of_read(failure: Failure) -> Status {
             format!("{TOO_MANY_REQUESTS}: {}", failure.message),
         ),
         // With etcd's text alone, an operator would look for a full disk.
-        _ if reason == Some(Reason::SizeLimit) => Status::new(NO_SPACE.code, format!("{NO_SPACE}: {}", failure.message)),
+        _ if reason == Some(Reason::SizeLimit) => {
+            Status::new(NO_SPACE.code, format!("{NO_SPACE}: {}", failure.message))
+        }
         _ if reason == Some(Reason::ResultNotKept) => own(Code::Unknown, &failure.message),
         // Clients repeat reads only after `Unavailable`.
         ErrorCode::Overloaded | ErrorCode::OutcomeUnknown | ErrorCode::WatchTooSlow => TIMED_OUT,

@@ -34,7 +34,8 @@ pub(super) enum Node {
 /// Parses a body. `example` is a correct body for the error message.
 pub(super) fn parse(body: &[u8], example: &str) -> Result<Node, HttpError> {
     let left = Cell::new(MAX_VALUES);
-    let mut deserializer = serde_json::Deserializer::from_slice(json_text(body, example)?);
+    let text = json_text(body, example)?;
+    let mut deserializer = serde_json::Deserializer::from_slice(&text);
     let node = NodeSeed(&left)
         .deserialize(&mut deserializer)
         .and_then(|node| deserializer.end().map(|()| node));

@@ -1,17 +1,19 @@
 //! Checks of a JSON body before it is parsed. They recognize what editors, shells and HTTP clients often send
 //! instead of plain JSON.
 
-use raftkv_tls::text::without_mark;
+use std::borrow::Cow;
+
+use raftkv_tls::text::follow_mark;
 
 use super::error::HttpError;
 
-/// The body without a byte-order mark.
+/// The body in UTF-8, without a byte-order mark.
 ///
 /// # Errors
-/// If the body is empty, UTF-16 or form data, which a parser would not name. `example` is a correct body for
+/// If the body is empty, UTF-16 without a mark, or form data, which a parser would not name. `example` is a correct body for
 /// the message.
-pub(super) fn json_text<'b>(body: &'b [u8], example: &str) -> Result<&'b [u8], HttpError> {
-    let cause = match without_mark(body) {
+pub(super) fn json_text<'b>(body: &'b [u8], example: &str) -> Result<Cow<'b, [u8]>, HttpError> {
+    let cause = match follow_mark(body) {
         Err(_) => "the body is UTF-16 text; JSON is UTF-8 (in Windows PowerShell: -Encoding utf8)",
         Ok(text) if text.trim_ascii().is_empty() => "the body is empty",
         Ok(text) if is_form_data(text.trim_ascii()) => "the body is form data",
@@ -37,8 +39,13 @@ mod tests {
     const EXAMPLE: &str = r#"{"key":"k"}"#;
 
     #[test]
-    fn a_byte_order_mark_is_skipped() {
-        for body in [&b"{}"[..], b"\xef\xbb\xbf{}"] {
+    fn a_byte_order_mark_is_followed() {
+        for body in [
+            &b"{}"[..],
+            b"\xef\xbb\xbf{}",
+            b"\xff\xfe{\0}\0",
+            b"\xfe\xff\0{\0}",
+        ] {
             assert_eq!(json_text(body, EXAMPLE).ok(), Some(&b"{}"[..]));
         }
     }
@@ -48,8 +55,6 @@ mod tests {
         for (body, expected) in [
             (&b""[..], "the body is empty"),
             (b"\xef\xbb\xbf \r\n", "the body is empty"),
-            (b"\xff\xfe{\0}\0", "UTF-16"),
-            (b"\xfe\xff\0{\0}", "UTF-16"),
             (b"{\0}\0", "UTF-16"),
             (b"\0{\0}", "UTF-16"),
             (b"key=a&value=1", "form data"),

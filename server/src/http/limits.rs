@@ -75,9 +75,10 @@ impl Api {
         match served.map_err(|failure| HttpError::refusing(RequestKind::Status, failure))? {
             (header, AuthAnswer::Refused(error)) => {
                 let code = match error {
-                    AuthError::LimitNotFound | AuthError::SizeLimitNotFound | AuthError::UserNotFound | AuthError::TokenNotFound => {
-                        ErrorCode::KeyNotFound
-                    }
+                    AuthError::LimitNotFound
+                    | AuthError::SizeLimitNotFound
+                    | AuthError::UserNotFound
+                    | AuthError::TokenNotFound => ErrorCode::KeyNotFound,
                     _ => ErrorCode::BadRequest,
                 };
                 Err(HttpError::from_code(code, error.to_string()).given_by(header))

@@ -41,7 +41,8 @@ pub(super) async fn set(
     let node = json::parse(&api.read_body(&parts.headers, body).await?, SET_EXAMPLE)?;
     let body = SetSizeLimit::parse(&node, &api.limits)?;
     let limit = raftkv_protocol::SizeLimit::new(body.prefix.to_vec(), body.max_bytes);
-    api.manage(&login, AuthRequest::Change(AdminCommand::SetSizeLimit(limit))).await?;
+    api.manage(&login, AuthRequest::Change(AdminCommand::SetSizeLimit(limit)))
+        .await?;
     api.list_size_limits(&login).await
 }
 

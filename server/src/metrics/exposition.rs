@@ -269,7 +269,9 @@ impl Writer<'_> {
             "raftkv_prefix_limit_bytes",
             "Size limit of a prefix.",
             // The encoder accepts no larger integer.
-            sizes.iter().map(|size| (label(size), size.limit.max_bytes.min(i64::MAX as u64))),
+            sizes
+                .iter()
+                .map(|size| (label(size), size.limit.max_bytes.min(i64::MAX as u64))),
         )
     }
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
-use raftkv_protocol::{PrefixSize, SizeLimit, 
-    ClusterId, ClusterVersion, ErrorCode, Member, NodeId, NodeInfo, NodeName, Revision, RoleName, Status,
+use raftkv_protocol::{
+    ClusterId, ClusterVersion, ErrorCode, Member, NodeId, NodeInfo, NodeName, PrefixSize, Revision, RoleName,
+    SizeLimit, Status,
 };
 use raftkv_raft::Index;
 use raftkv_replica::{
@@ -84,7 +85,10 @@ fn leader() -> Statistics {
         },
         leases: 5,
         sessions: 6,
-        prefix_sizes: vec![PrefixSize::new(SizeLimit::new(&b"a\"\xff/"[..], u64::MAX), Some(28))],
+        prefix_sizes: vec![PrefixSize::new(
+            SizeLimit::new(&b"a\"\xff/"[..], u64::MAX),
+            Some(28),
+        )],
         archive_lag: Some(Duration::from_millis(2500)),
         disk: DiskStatistics {
             free_bytes: Some(1 << 40),

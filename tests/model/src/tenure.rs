@@ -297,7 +297,9 @@ impl Model {
         let decoded = decode_command(encoded).expect("it was checked before it was proposed");
         let outcome = self.execute(&decoded)?;
         let is_read = matches!(&decoded, Command::Txn(txn) | Command::EtcdTxn(txn) if txn.only_reads() && *txn != Txn::default());
-        if self.version >= ClusterVersion::V5 && (is_read || matches!(outcome, Err(ErrorCode::Overloaded | ErrorCode::NoSpace))) {
+        if self.version >= ClusterVersion::V5
+            && (is_read || matches!(outcome, Err(ErrorCode::Overloaded | ErrorCode::NoSpace)))
+        {
             return Some(outcome);
         }
         let named = Named {

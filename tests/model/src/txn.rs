@@ -49,7 +49,9 @@ impl Model {
             mut written, changed, ..
         } = scratch;
         let length = |cell: &Cell| cell.as_ref().map(|(record, _)| record.value.len());
-        let lengths = changed.iter().map(|key| (key.clone(), written.get(key).and_then(length)));
+        let lengths = changed
+            .iter()
+            .map(|key| (key.clone(), written.get(key).and_then(length)));
         self.check_sizes(&lengths.collect())?;
         if floor.is_some() {
             results.clear();

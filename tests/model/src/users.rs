@@ -173,10 +173,15 @@ impl Users {
             AdminCommand::RemoveLimit(scope) => {
                 drop(listed.limits.remove(scope).ok_or(AuthError::LimitNotFound)?)
             }
-            AdminCommand::SetSizeLimit(limit) => drop(listed.size_limits.insert(limit.prefix.clone(), limit.max_bytes)),
-            AdminCommand::RemoveSizeLimit(prefix) => {
-                drop(listed.size_limits.remove(prefix).ok_or(AuthError::SizeLimitNotFound)?)
+            AdminCommand::SetSizeLimit(limit) => {
+                drop(listed.size_limits.insert(limit.prefix.clone(), limit.max_bytes))
             }
+            AdminCommand::RemoveSizeLimit(prefix) => drop(
+                listed
+                    .size_limits
+                    .remove(prefix)
+                    .ok_or(AuthError::SizeLimitNotFound)?,
+            ),
             _ => unreachable!("the tenants do not draw {command:?}"),
         }
         Ok(self.listed != before)
@@ -282,7 +287,10 @@ impl Model {
     }
 
     pub(super) fn size_limits(&self) -> impl Iterator<Item = (&Bytes, &u64)> {
-        self.users.now(&()).into_iter().flat_map(|users| &users.listed.size_limits)
+        self.users
+            .now(&())
+            .into_iter()
+            .flat_map(|users| &users.listed.size_limits)
     }
 
     /// Removes the rate limits whose time has passed.

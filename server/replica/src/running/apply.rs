@@ -210,7 +210,8 @@ impl RunningNode {
         }
         // An idle node counts too, so that it can report the sizes.
         if self.shared.store.lacks_sizes() {
-            self.lookups.look_up_for_entries(&mut self.shared, &self.unapplied, out);
+            self.lookups
+                .look_up_for_entries(&mut self.shared, &self.unapplied, out);
         }
         let waited = self.delays.follow_first(now, waiting, last);
         let Some(last) = last else { return };

@@ -134,7 +134,9 @@ fn of_administration(change: &AdminCommand) -> Action {
             let scope = LimitScope::Prefix(limit.prefix.clone());
             Action::of_limit("set size limit", &scope).with(format!("{} bytes", limit.max_bytes))
         }
-        AdminCommand::RemoveSizeLimit(prefix) => Action::of_limit("remove size limit", &LimitScope::Prefix(prefix.clone())),
+        AdminCommand::RemoveSizeLimit(prefix) => {
+            Action::of_limit("remove size limit", &LimitScope::Prefix(prefix.clone()))
+        }
         AdminCommand::ExpectArchive(true) => Action::new("expect archive"),
         AdminCommand::ExpectArchive(false) => Action::new("forget archive"),
         AdminCommand::Forget(_) => Action::new("drop idempotency keys"),

@@ -128,7 +128,7 @@ fn a_body_that_is_no_json_is_named_with_a_right_one() {
         for (body, expected) in [
             (&b" "[..], "the body is empty"),
             (b"key=a&value=1", "form data"),
-            (b"\xff\xfe{\0}\0", "UTF-16"),
+            (b"{\0}\0", "UTF-16"),
             (b"{", "invalid body"),
         ] {
             let answer = send(&rote, &call, "", body);

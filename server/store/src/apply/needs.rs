@@ -18,7 +18,11 @@ pub(super) enum Need {
 
 /// Calls `tell` for all keys and ranges that `command` can depend on, whichever branch it takes. Can repeat
 /// keys. The size `limits` add only single keys.
-pub(super) fn tell_needs<'a>(command: &Command<'a>, limits: &[SizeLimit], tell: &mut dyn FnMut(Keys<'a>, Need)) {
+pub(super) fn tell_needs<'a>(
+    command: &Command<'a>,
+    limits: &[SizeLimit],
+    tell: &mut dyn FnMut(Keys<'a>, Need),
+) {
     match command {
         Command::Put { key, .. } if is_limited(limits, key) => tell(Keys::One(key), Need::Record),
         Command::Put {

@@ -77,7 +77,8 @@ impl Store {
     /// The size limits, with the sizes of their prefixes.
     #[must_use]
     pub fn prefix_sizes(&self) -> Vec<PrefixSize> {
-        let with_size = |limit: &SizeLimit| PrefixSize::new(limit.clone(), self.sizes.get(&limit.prefix).copied());
+        let with_size =
+            |limit: &SizeLimit| PrefixSize::new(limit.clone(), self.sizes.get(&limit.prefix).copied());
         self.size_limits().iter().map(with_size).collect()
     }
 
@@ -91,7 +92,9 @@ impl Store {
     pub(super) fn sizes_wanted(&self) -> SizesParams {
         let prefixes = self.size_limits().iter().map(|limit| limit.prefix.clone());
         SizesParams {
-            prefixes: prefixes.filter(|prefix| !self.sizes.contains_key(prefix)).collect(),
+            prefixes: prefixes
+                .filter(|prefix| !self.sizes.contains_key(prefix))
+                .collect(),
             memory: self.pin_within_entry(),
         }
     }
@@ -128,7 +131,9 @@ impl Store {
     pub(super) fn growth_by(&self, key: &[u8], length: Option<usize>) -> Growth {
         let (mut growth, limits) = (Growth::default(), self.size_limits());
         if !self.sizes.is_empty() && is_limited(limits, key) {
-            let old = self.outline(key).expect("a change in a limited prefix waits for the old record");
+            let old = self
+                .outline(key)
+                .expect("a change in a limited prefix waits for the old record");
             growth.add(limits, key, [old.map(|old| old.value), length]);
         }
         growth

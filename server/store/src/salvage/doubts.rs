@@ -6,8 +6,8 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Command, Condition, KeySpan, Keys, LeaseId, Lifetime, Op, Part, Previous, Replay, Revision, SizeLimit, Test, Txn,
-    decode_command,
+    Command, Condition, KeySpan, Keys, LeaseId, Lifetime, Op, Part, Previous, Replay, Revision, SizeLimit,
+    Test, Txn, decode_command,
 };
 use raftkv_raft::Stamp;
 use xxhash_rust::xxh3::xxh3_128;
@@ -161,7 +161,13 @@ impl Doubts {
             let Keys::One(key) = keys else { return };
             for limit in limits.iter().filter(|limit| key.starts_with(&limit.prefix)) {
                 let KeySpan { from, to } = &KeySpan::prefix(&limit.prefix);
-                has_all &= self.known(Keys::Range { from, to: to.as_deref() }, hidden) != Known::Nothing;
+                has_all &= self.known(
+                    Keys::Range {
+                        from,
+                        to: to.as_deref(),
+                    },
+                    hidden,
+                ) != Known::Nothing;
             }
         });
         has_all || !command.grows_the_store()

@@ -165,7 +165,9 @@ impl<'a, B: Base, D: Disk> Salvage<'a, B, D> {
         let is_confirmed = guard_of(entry).is_none_or(|guard| store.auth().confirm(&guard).is_ok());
         if !is_unknown
             && self.doubts.decides(&entry.stamp, &command, is_confirmed, &hidden)
-            && self.doubts.has_sizes(&command, store.auth().size_limits(), &hidden)
+            && self
+                .doubts
+                .has_sizes(&command, store.auth().size_limits(), &hidden)
         {
             return Verdict::Decided;
         }

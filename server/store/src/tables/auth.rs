@@ -27,7 +27,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use imbl::OrdMap;
 use raftkv_protocol::{
-    AdminCommand, Answer, AuthAnswer, KeySpan, Owner, Password, Permission, ROOT, SigningKey, SizeLimit, StoredToken,
+    AdminCommand, Answer, AuthAnswer, KeySpan, Owner, Password, Permission, ROOT, SigningKey, SizeLimit,
+    StoredToken,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -219,11 +220,11 @@ impl AuthState {
         let tokens = self.tokens.iter();
         let tokens = tokens.map(|(hash, token)| row(TOKEN, hash, Some(&**token)));
         let rows = settings.map(Settings::row).into_iter();
-        let rows = rows
-            .chain(users)
-            .chain(roles)
-            .chain(tokens)
-            .chain([self.limits_row(), self.archive_row(), self.size_limits_row()]);
+        let rows = rows.chain(users).chain(roles).chain(tokens).chain([
+            self.limits_row(),
+            self.archive_row(),
+            self.size_limits_row(),
+        ]);
         rows.filter_map(|row| Some((row.key, row.value?))).collect()
     }
 

@@ -1,8 +1,8 @@
 //! Size limits of prefixes (R174).
 
 use raftkv_protocol::{
-    AdminCommand, Answer, AuthAnswer, AuthError, CheckedCommand, Command, Condition, Keys, LeaseId, Lifetime, Limits,
-    MAX_LIMITED_PREFIX_BYTES, MAX_SIZE_LIMITS, Op, Previous, Reason, SizeLimit, Txn,
+    AdminCommand, Answer, AuthAnswer, AuthError, CheckedCommand, Command, Condition, Keys, LeaseId, Lifetime,
+    Limits, MAX_LIMITED_PREFIX_BYTES, MAX_SIZE_LIMITS, Op, Previous, Reason, SizeLimit, Txn,
 };
 
 use super::rig::{Applier, delete, put};
@@ -32,7 +32,11 @@ fn flush(a: &mut Applier) {
 }
 
 fn sizes(a: &Applier) -> Vec<u64> {
-    a.store.prefix_sizes().iter().map(|size| size.bytes.unwrap()).collect()
+    a.store
+        .prefix_sizes()
+        .iter()
+        .map(|size| size.bytes.unwrap())
+        .collect()
 }
 
 /// The message of the refusal, if there is one.
@@ -44,7 +48,12 @@ fn refusal(a: &mut Applier, command: &Command<'_>) -> Option<String> {
 
 /// A put that takes `bytes` together with its key.
 fn sized(key: &str, bytes: usize) -> Command<'_> {
-    put(key.as_bytes(), &[b'v'; 1000][key.len()..bytes], Condition::Always, None)
+    put(
+        key.as_bytes(),
+        &[b'v'; 1000][key.len()..bytes],
+        Condition::Always,
+        None,
+    )
 }
 
 fn put_op(key: &str, bytes: usize, lifetime: Lifetime) -> Op<'_> {
@@ -67,7 +76,10 @@ fn delete_range<'a>(from: &'a str, to: &'a str) -> Op<'a> {
 }
 
 fn txn(then: Vec<Op<'_>>) -> Command<'_> {
-    Command::Txn(Txn { then, ..Txn::default() })
+    Command::Txn(Txn {
+        then,
+        ..Txn::default()
+    })
 }
 
 #[test]
@@ -75,11 +87,22 @@ fn a_write_may_reach_each_limit_and_exceed_none() {
     let mut a = limited(&[("a/", 100), ("a/b/", 30)]);
     assert_eq!(refusal(&mut a, &sized("a/b/1", 30)), None);
     let inner = refusal(&mut a, &sized("a/b/1", 31)).unwrap();
-    assert!(inner.contains(r#""a/b/" is 30 bytes; it has 30, and this write would add 1,"#), "{inner}");
+    assert!(
+        inner.contains(r#""a/b/" is 30 bytes; it has 30, and this write would add 1,"#),
+        "{inner}"
+    );
     flush(&mut a);
-    assert!(refusal(&mut a, &sized("a/1", 71)).unwrap().contains(r#""a/" is 100 bytes"#));
+    assert!(
+        refusal(&mut a, &sized("a/1", 71))
+            .unwrap()
+            .contains(r#""a/" is 100 bytes"#)
+    );
     assert_eq!(refusal(&mut a, &sized("a/1", 70)), None);
-    assert_eq!(refusal(&mut a, &sized("a/b/1", 30)), None, "an overwrite does not grow");
+    assert_eq!(
+        refusal(&mut a, &sized("a/b/1", 30)),
+        None,
+        "an overwrite does not grow"
+    );
     assert_eq!(refusal(&mut a, &sized("b", 1000)), None);
     assert_eq!(sizes(&a), [100, 30]);
 }
@@ -94,7 +117,10 @@ fn a_prefix_above_its_limit_can_only_shrink() {
     assert_eq!(sizes(&a), [1000]);
     assert!(refusal(&mut a, &sized("a/1", 901)).is_some());
     assert_eq!(refusal(&mut a, &sized("a/1", 800)), None);
-    a.apply_checked(0, &CheckedCommand::auth(AdminCommand::RemoveSizeLimit("a/".into())));
+    a.apply_checked(
+        0,
+        &CheckedCommand::auth(AdminCommand::RemoveSizeLimit("a/".into())),
+    );
     assert_eq!(refusal(&mut a, &sized("a/1", 950)), None);
     set_limit(&mut a, SizeLimit::new("a/", 10));
     assert_eq!(sizes(&a), [1050]);
@@ -106,7 +132,8 @@ fn a_transaction_counts_and_is_refused_as_a_whole() {
     a.apply(0, &sized("a/old/1", 100));
     flush(&mut a);
     let replace = |bytes| {
-        let [outside, new] = [("b", 10), ("a/new", bytes)].map(|(key, bytes)| put_op(key, bytes, Lifetime::Unlimited));
+        let [outside, new] =
+            [("b", 10), ("a/new", bytes)].map(|(key, bytes)| put_op(key, bytes, Lifetime::Unlimited));
         txn(vec![outside, new, delete_range("a/old/", "a/old0")])
     };
     assert!(refusal(&mut a, &replace(101)).is_some());
@@ -117,7 +144,10 @@ fn a_transaction_counts_and_is_refused_as_a_whole() {
 
 #[test]
 fn every_way_of_deleting_frees_its_bytes() {
-    let grant = Command::GrantLease { id: Some(LEASE), ttl_ms: 2000 };
+    let grant = Command::GrantLease {
+        id: Some(LEASE),
+        ttl_ms: 2000,
+    };
     let many: Vec<String> = (0..40).map(|number| format!("a/many/{number}")).collect();
     for is_flushed in [false, true] {
         let mut a = limited(&[("a/", 10_000)]);
@@ -162,7 +192,14 @@ fn a_retry_gets_its_answer_and_a_refusal_is_not_stored() {
     let once = |a: &mut Applier, name: &str, command: &Command<'_>| {
         let command = CheckedCommand::new(command, &Limits::default()).unwrap();
         let (idempotency_key, command) = (name.as_bytes(), &command.encoded()[..]);
-        a.execute(0, &Command::Once { idempotency_key, command }).unwrap()
+        a.execute(
+            0,
+            &Command::Once {
+                idempotency_key,
+                command,
+            },
+        )
+        .unwrap()
     };
     let first = once(&mut a, "first", &sized("a/1", 100));
     a.apply(0, &delete(b"a/1", Condition::Always));

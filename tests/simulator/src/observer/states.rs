@@ -53,7 +53,11 @@ pub(super) fn listed_users(state: &AuthState) -> Listed {
                 )
             })
             .collect(),
-        size_limits: state.size_limits().iter().map(|limit| (limit.prefix.clone(), limit.max_bytes)).collect(),
+        size_limits: state
+            .size_limits()
+            .iter()
+            .map(|limit| (limit.prefix.clone(), limit.max_bytes))
+            .collect(),
     }
 }
 
@@ -198,7 +202,8 @@ impl Observer {
         for PrefixSize { limit, bytes, .. } in store.prefix_sizes() {
             let expected = self.model.size_at(&limit.prefix, store.revision().0);
             if bytes.is_some_and(|bytes| bytes != expected) {
-                let what = format!("has the size {bytes:?} for {limit:?} at index {applied}, the model {expected}");
+                let what =
+                    format!("has the size {bytes:?} for {limit:?} at index {applied}, the model {expected}");
                 self.violate("I7", Some(slot), what);
             }
         }

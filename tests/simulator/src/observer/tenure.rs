@@ -17,8 +17,8 @@
 //! That command comes soon under a leader that no fault affects, and at the latest when the cluster is at rest (I20).
 
 use raftkv_model::{Done, Outcome, ProposalId};
-use raftkv_protocol::{Reason, 
-    Answer, AuthAnswer, Command, ErrorCode, Failure, Holdings, Response, Revision, decode_command,
+use raftkv_protocol::{
+    Answer, AuthAnswer, Command, ErrorCode, Failure, Holdings, Reason, Response, Revision, decode_command,
 };
 use raftkv_raft::simulation::mark;
 use raftkv_raft::{Entry, EntryKind};

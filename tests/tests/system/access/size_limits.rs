@@ -19,7 +19,10 @@ fn metrics(cluster: &Cluster, node: usize) -> String {
 
 fn assert_kvctl_is_refused(kvctl: &Kvctl, line: &str) {
     let printed = run(kvctl, line);
-    assert!(printed.code == Some(3) && printed.stderr.contains(REFUSAL), "{line}: {printed:?}");
+    assert!(
+        printed.code == Some(3) && printed.stderr.contains(REFUSAL),
+        "{line}: {printed:?}"
+    );
 }
 
 #[test]
@@ -39,15 +42,25 @@ fn a_full_prefix_is_refused_everywhere_and_stops_nothing_else() {
         assert_kvctl_is_refused(&cluster.node(node).kvctl(), "set shop/b 1");
         let refused = set(&cluster, node, "shop/a", 1015);
         assert_eq!(refused.code(), Some("no_space"));
-        assert!(refused.body["error"].as_str().is_some_and(|text| text.contains(REFUSAL)));
+        assert!(
+            refused.body["error"]
+                .as_str()
+                .is_some_and(|text| text.contains(REFUSAL))
+        );
         for (path, body) in [
             ("/v3/kv/put", json!({ "key": "c2hvcC9i" })),
             ("/v3/lock/lock", json!({ "name": "c2hvcC9i" })),
         ] {
             let refused = post(&cluster.url(node, path), &body.to_string());
             let message = refused.body["message"].as_str().unwrap_or_default();
-            assert!(message.starts_with("etcdserver: mvcc: database space exceeded: "), "{refused:?}");
-            assert!(message.contains(REFUSAL) && refused.body["code"] == 8, "{refused:?}");
+            assert!(
+                message.starts_with("etcdserver: mvcc: database space exceeded: "),
+                "{refused:?}"
+            );
+            assert!(
+                message.contains(REFUSAL) && refused.body["code"] == 8,
+                "{refused:?}"
+            );
         }
         assert_eq!(set(&cluster, node, "shop/a", 1014).status, 200);
         assert_eq!(set(&cluster, node, "pay/a", 5000).status, 200);
@@ -56,7 +69,10 @@ fn a_full_prefix_is_refused_everywhere_and_stops_nothing_else() {
     assert_kvctl_is_refused(&kvctl, "increment shop/count");
     assert_kvctl_is_refused(&kvctl, "lock shop/lock -- true");
     let alarms = post(&cluster.url(0, "/v3/maintenance/alarm"), "{}");
-    assert!(alarms.status == 200 && alarms.body["alarms"].is_null(), "{alarms:?}");
+    assert!(
+        alarms.status == 200 && alarms.body["alarms"].is_null(),
+        "{alarms:?}"
+    );
 
     ok(run(&kvctl, &format!("lease renew {lease}")));
     ok(run(&kvctl, &format!("lease revoke {lease}")));
@@ -71,7 +87,9 @@ fn an_idle_node_knows_the_size_after_a_restart_and_so_does_a_new_leader() {
     for node in 0..3 {
         cluster.stop(node);
         cluster.node_mut(node).start();
-        eventually("the size", || metrics(&cluster, node).contains("raftkv_prefix_bytes{prefix=\"shop/\"} 1024\n"));
+        eventually("the size", || {
+            metrics(&cluster, node).contains("raftkv_prefix_bytes{prefix=\"shop/\"} 1024\n")
+        });
         assert!(metrics(&cluster, node).contains("raftkv_prefix_limit_bytes{prefix=\"shop/\"} 1024\n"));
         ok(run(&cluster.kvctl(), "status --wait 60s"));
     }
@@ -86,24 +104,43 @@ fn the_size_limit_and_the_rate_limit_of_a_prefix_are_independent() {
     let sizes = || listed("/v1/size-limits", "size_limits");
     let rates = || listed("/v1/limits", "limits");
     let size = json!([{ "prefix": "shop/", "max_bytes": 1024, "bytes": 0 }]);
-    let answer = post(&cluster.url(0, "/v1/size-limits"), r#"{"prefix":"shop/","max_bytes":1024}"#);
+    let answer = post(
+        &cluster.url(0, "/v1/size-limits"),
+        r#"{"prefix":"shop/","max_bytes":1024}"#,
+    );
     assert_eq!(answer.body["size_limits"], size);
 
     ok(run(&kvctl, "limit set --prefix shop/ --rate 5 --for 1ms"));
     eventually("the end of the rate limit", || rates() == json!([]));
     ok(run(&kvctl, "limit set --prefix shop/ --rate 5"));
     let list = ok(run(&kvctl, "limit list"));
-    assert!(list.contains("5 calls per second") && list.contains("size 1.0 KiB, 0 B used"), "{list}");
+    assert!(
+        list.contains("5 calls per second") && list.contains("size 1.0 KiB, 0 B used"),
+        "{list}"
+    );
     let removed = run(&kvctl, "limit remove --prefix shop/");
-    assert!(removed.code == Some(0) && removed.stderr.contains("add --size"), "{removed:?}");
+    assert!(
+        removed.code == Some(0) && removed.stderr.contains("add --size"),
+        "{removed:?}"
+    );
     assert_eq!((sizes(), rates()), (size, json!([])));
 
     ok(run(&kvctl, "limit set --prefix shop/ --rate 5"));
     ok(run(&kvctl, "limit remove --prefix shop/ --size"));
-    assert_eq!((sizes(), rates()), (json!([]), json!([{ "prefix": "shop/", "rate": 5 }])));
+    assert_eq!(
+        (sizes(), rates()),
+        (json!([]), json!([{ "prefix": "shop/", "rate": 5 }]))
+    );
     assert_eq!(run(&kvctl, "limit remove --prefix shop/ --size").code, Some(1));
-    assert_eq!(delete(&cluster.url(0, "/v1/size-limits?prefix=shop/")).status, 404);
-    for line in ["--for-user shop --size 1MB", "--prefix shop/ --size 1MB --for 1h", "--prefix= --size 1MB"] {
+    assert_eq!(
+        delete(&cluster.url(0, "/v1/size-limits?prefix=shop/")).status,
+        404
+    );
+    for line in [
+        "--for-user shop --size 1MB",
+        "--prefix shop/ --size 1MB --for 1h",
+        "--prefix= --size 1MB",
+    ] {
         assert_eq!(run(&kvctl, &format!("limit set {line}")).code, Some(2), "{line}");
     }
 }
@@ -115,9 +152,19 @@ fn only_an_administrator_sees_or_changes_size_limits() {
     ok(as_root(&cluster, "user add shop --no-password"));
     let token = ok(as_root(&cluster, "token issue shop --name shop"));
     ok(as_root(&cluster, "limit set --prefix shop/ --size 1KiB"));
-    for line in ["list", "set --prefix shop/ --size 1GB", "remove --prefix shop/ --size"] {
-        let refused = run(&cluster.kvctl(), &format!("--token {} limit {line}", token.trim()));
-        assert!(refused.code == Some(2) && refused.stderr.contains("administrator"), "{line}: {refused:?}");
+    for line in [
+        "list",
+        "set --prefix shop/ --size 1GB",
+        "remove --prefix shop/ --size",
+    ] {
+        let refused = run(
+            &cluster.kvctl(),
+            &format!("--token {} limit {line}", token.trim()),
+        );
+        assert!(
+            refused.code == Some(2) && refused.stderr.contains("administrator"),
+            "{line}: {refused:?}"
+        );
     }
     assert_eq!(get(&cluster.url(0, "/v1/size-limits")).status, 401);
 }

@@ -41,7 +41,10 @@ fn import_reads_text_as_it_is_saved() {
     let saved_by_notepad = format!("\u{feff}{}", exported.replace('\n', "\r\n"));
     assert_eq!(ok(import(saved_by_notepad.as_bytes())), "imported 2 keys\n");
     let utf_16: Vec<u8> = exported.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert_refused(&import(&[b"\xff\xfe", &utf_16[..]].concat()), USAGE, "UTF-16");
+    assert_eq!(
+        ok(import(&[b"\xff\xfe", &utf_16[..]].concat())),
+        "imported 2 keys\n"
+    );
     assert_refused(&import(&utf_16), USAGE, "UTF-16");
     let backup = cluster.directory().join("backup");
     let backup = backup.to_str().expect("text");

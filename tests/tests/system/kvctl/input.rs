@@ -255,7 +255,7 @@ fn an_unusable_token_is_explained_and_not_repeated() {
         );
     }
     let file = cluster.directory().join("token");
-    std::fs::write(&file, b"\xff\xfer\0k\0v\0").expect("room");
+    std::fs::write(&file, b"r\0k\0v\0").expect("room");
     assert_says(
         &kvctl.run(&["ls", "--token-file", file.to_str().expect("text")]),
         2,

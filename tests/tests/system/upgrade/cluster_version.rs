@@ -84,9 +84,16 @@ pub(super) fn complete_upgrade(cluster: &mut Cluster, load: &Load) {
         1,
         &["limit", "set", "--prefix=limited/", "--rate=0"],
     ));
-    ok(kvctl(cluster, load, 1, &["limit", "set", "--prefix=limited/", "--size=1MiB"]));
+    ok(kvctl(
+        cluster,
+        load,
+        1,
+        &["limit", "set", "--prefix=limited/", "--size=1MiB"],
+    ));
     let mut released_list = released("kvctl");
-    released_list.args(cluster.node(1).kvctl().arguments()).args(["limit", "list"]);
+    released_list
+        .args(cluster.node(1).kvctl().arguments())
+        .args(["limit", "list"]);
     released_kvctl_backs_up_and_archives(cluster, load);
     released_server_does_not_start(cluster, load);
     released_server_does_not_join(cluster, load);

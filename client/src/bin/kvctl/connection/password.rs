@@ -13,7 +13,7 @@ use console::Term;
 use raftkv_cli::password_doubt;
 use raftkv_client::{Client, ClientBuilder};
 use raftkv_protocol::{MAX_PASSWORD_BYTES, Secret};
-use raftkv_tls::text::decode;
+use raftkv_tls::text::{decode, follow_mark};
 
 use crate::input::confirm;
 use crate::outcome::CommandError;
@@ -275,12 +275,18 @@ impl Line {
 
 /// Returns the next line, and whether more text has arrived with it. A wait for more could last for ever on a pipe.
 fn line_of(mut reader: impl BufRead) -> io::Result<(String, bool)> {
-    let mut later = reader.fill_buf()?.iter().skip_while(|byte| **byte != b'\n');
-    let has_more = later.any(|byte| !byte.is_ascii_whitespace());
-    let mut line = Vec::new();
+    let (arrived, mut line) = (reader.fill_buf()?.to_vec(), Vec::new());
     Read::take(reader, LINE_BYTES).read_until(b'\n', &mut line)?;
-    let text = decode(&line)?;
-    Ok((text.trim_end_matches(['\n', '\r']).to_owned(), has_more))
+    // In UTF-16, the end of a line has a second byte. So all that has arrived is decoded.
+    let text = follow_mark(if arrived.len() > line.len() {
+        &arrived
+    } else {
+        &line
+    })?;
+    let mut lines = text.split(|byte| *byte == b'\n');
+    let first = decode(lines.next().unwrap_or_default())?;
+    let has_more = lines.any(|line| !line.trim_ascii().is_empty());
+    Ok((first.trim_end_matches('\r').to_owned(), has_more))
 }
 
 #[cfg(test)]
@@ -293,6 +299,10 @@ mod tests {
         assert_eq!(line_of(&mut input).unwrap(), (" a b ".to_owned(), true));
         assert_eq!(line_of(&mut input).unwrap(), ("second".to_owned(), false));
         assert_eq!(line_of(&mut input).unwrap(), (String::new(), false));
+        assert_eq!(
+            line_of(&b"\xff\xfea\0\r\0\n\0"[..]).unwrap(),
+            ("a".to_owned(), false)
+        );
         assert!(line_of(&b"\xc3\n"[..]).is_err());
     }
 }

@@ -99,7 +99,11 @@ pub(crate) fn object(limit: &RateLimit) -> Value {
 /// Describes a size limit, such as `size 100.0 MiB, 12.5 MiB used`.
 pub(crate) fn size(size: &PrefixSize) -> String {
     let used = size.bytes.map(|bytes| format!(", {} used", super::size(bytes)));
-    format!("size {}{}", super::size(size.limit.max_bytes), used.unwrap_or_default())
+    format!(
+        "size {}{}",
+        super::size(size.limit.max_bytes),
+        used.unwrap_or_default()
+    )
 }
 
 /// Returns the fields of `GET /v1/size-limits`.

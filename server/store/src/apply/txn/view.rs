@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftkv_protocol::{
-    Command, Dialect, ErrorCode, Failure, KeySpan, LeaseId, Lifetime, Op, Order, Revision, SizeLimit, Spans, Txn,
-    decode_inner, key_after,
+    Command, Dialect, ErrorCode, Failure, KeySpan, LeaseId, Lifetime, Op, Order, Revision, SizeLimit, Spans,
+    Txn, decode_inner, key_after,
 };
 use raftkv_raft::Entry;
 use raftkv_raft::simulation::{buggify, planted};

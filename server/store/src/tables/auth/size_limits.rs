@@ -17,7 +17,8 @@ impl AuthState {
     /// The size limits with a new or replaced one.
     pub(super) fn size_limits_with(&self, limit: &SizeLimit) -> Result<Vec<SizeLimit>, AuthError> {
         if limit.prefix.len() > MAX_LIMITED_PREFIX_BYTES {
-            let message = format!("the prefix of a size limit can have at most {MAX_LIMITED_PREFIX_BYTES} bytes");
+            let message =
+                format!("the prefix of a size limit can have at most {MAX_LIMITED_PREFIX_BYTES} bytes");
             return Err(AuthError::Invalid(message));
         }
         let mut limits = self.size_limits.to_vec();
@@ -25,7 +26,8 @@ impl AuthState {
             Ok(place) => limits[place] = limit.clone(),
             Err(place) if limits.len() < MAX_SIZE_LIMITS => limits.insert(place, limit.clone()),
             Err(_) => {
-                let message = format!("a cluster can have at most {MAX_SIZE_LIMITS} size limits: remove one first");
+                let message =
+                    format!("a cluster can have at most {MAX_SIZE_LIMITS} size limits: remove one first");
                 return Err(AuthError::Invalid(message));
             }
         }
@@ -41,7 +43,8 @@ impl AuthState {
     }
 
     fn place_of_size_limit(&self, prefix: &[u8]) -> Result<usize, usize> {
-        self.size_limits.binary_search_by(|limit| limit.prefix[..].cmp(prefix))
+        self.size_limits
+            .binary_search_by(|limit| limit.prefix[..].cmp(prefix))
     }
 
     pub(super) fn size_limits_row(&self) -> Row {

@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, MembershipMessage, PeerMessage, RaftBody, Reason, Response, decode_command};
+use raftkv_protocol::{
+    ErrorCode, MembershipMessage, PeerMessage, RaftBody, Reason, Response, decode_command,
+};
 use raftkv_raft::{EntryKind, Index, NodeId, RoleName, Time};
 use raftkv_replica::{ForwardOutcome, Gate, Input, Output, PartOutcome, Replica, Token};
 

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
-use raftkv_client::{Auth, AuthError, AuthFailure, KeySpan, LimitScope, Network, PrefixSize, RateLimit, RuleSource, SizeLimit};
+use raftkv_client::{
+    Auth, AuthError, AuthFailure, KeySpan, LimitScope, Network, PrefixSize, RateLimit, RuleSource, SizeLimit,
+};
 use raftkv_protocol::parse_duration;
 use serde_json::json;
 
@@ -134,7 +136,9 @@ impl Set {
             let revision = auth.set_size_limit(limit.clone()).await?;
             // The limit is set, so a failure to read the size must not fail the command.
             let mut sizes = auth.size_limits().await.unwrap_or_default().into_iter();
-            let size = sizes.find(|size| size.limit == limit).unwrap_or(PrefixSize::new(limit, None));
+            let size = sizes
+                .find(|size| size.limit == limit)
+                .unwrap_or(PrefixSize::new(limit, None));
             return Ok((format!("{subject}: {}", limits::size(&size)), revision));
         }
         let mut limit = RateLimit::new(scope);
@@ -225,9 +229,18 @@ fn print(format: Format, limits: &[RateLimit], sizes: &[PrefixSize]) -> Result<O
     };
     let row_of_size = |size: &PrefixSize| {
         let prefix = escaped(&size.limit.prefix).to_string();
-        vec!["prefix".to_owned(), prefix, limits::size(size), "no end".to_owned()]
+        vec![
+            "prefix".to_owned(),
+            prefix,
+            limits::size(size),
+            "no end".to_owned(),
+        ]
     };
-    let rows = limits.iter().map(row).chain(sizes.iter().map(row_of_size)).collect();
+    let rows = limits
+        .iter()
+        .map(row)
+        .chain(sizes.iter().map(row_of_size))
+        .collect();
     let sizes: Vec<_> = sizes.iter().map(limits::object_of_size).collect();
     let objects: Vec<_> = limits.iter().map(limits::object).collect();
     listing(

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raftkv_client::{KeyValue, OpResult, Revision, Shape, TxnResult};
 use raftkv_protocol::written_revision;
-use raftkv_tls::text::without_mark;
+use raftkv_tls::text::follow_mark;
 use serde_json::{Map, Value, json};
 
 use self::grammar::Doubt;
@@ -81,7 +81,7 @@ pub(crate) struct Txn {
 impl Txn {
     pub(crate) async fn run(&self, options: &Options) -> Result<Outcome, CommandError> {
         let text = self.read_text()?;
-        let text = without_mark(&text).map_err(CommandError::Encoding)?;
+        let text = &follow_mark(&text).map_err(CommandError::Encoding)?;
         etcdctl::refuse(text)?;
         let parsed = grammar::parse(text)?;
         let transaction = self.guard.put_on(parsed.transaction)?;

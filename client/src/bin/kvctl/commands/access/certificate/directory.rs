@@ -104,7 +104,8 @@ impl Directory {
     /// `None`: the list is unusable, and a new one is wanted.
     fn read_list(&self, authority: &Authority) -> Result<Option<RevocationList>, CertificateError> {
         let path = self.list();
-        let text = std::fs::read_to_string(&path).map_err(|error| error.to_string());
+        let text = std::fs::read(&path).and_then(|bytes| Ok(raftkv_tls::text::decode(&bytes)?));
+        let text = text.map_err(|error| error.to_string());
         match text.and_then(|text| authority.read_list(&text).map_err(|error| error.to_string())) {
             Err(reason) if !self.new_list => Err(CertificateError::List { path, reason }),
             list => Ok(list.ok()),

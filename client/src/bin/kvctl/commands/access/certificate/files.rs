@@ -55,7 +55,7 @@ pub(super) fn exists(path: &Path) -> bool {
 }
 
 pub(super) fn read(path: &Path) -> Result<String, CommandError> {
-    let text = std::fs::read(path).and_then(|bytes| Ok(raftkv_tls::text::decode(&bytes)?.to_owned()));
+    let text = std::fs::read(path).and_then(|bytes| Ok(raftkv_tls::text::decode(&bytes)?));
     text.map_err(|source| CommandError::ReadLines {
         path: path.to_owned(),
         source,

@@ -6,7 +6,7 @@ use std::fmt;
 use std::io::{self, BufReader, Read};
 
 use raftkv_protocol::MAX_VALUE_BYTES;
-use raftkv_tls::text::without_mark;
+use raftkv_tls::text;
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
@@ -48,12 +48,12 @@ pub(super) enum Unreadable {
 }
 
 /// Passes each object to `take`, until that returns false.
-pub(super) fn read(mut input: impl Read, take: impl FnMut(Object) -> bool) -> Result<(), Unreadable> {
-    let mut start = Vec::new();
+pub(super) fn read(input: impl Read, take: impl FnMut(Object) -> bool) -> Result<(), Unreadable> {
+    let (mut input, mut start) = (text::reader(input), Vec::new());
     input.by_ref().take(4).read_to_end(&mut start)?;
-    let start = text_start(&start).map_err(|reason| Unreadable::Invalid { line: 1, reason })?;
+    check_start(&start).map_err(|reason| Unreadable::Invalid { line: 1, reason })?;
     let (position, take, is_stopped) = (Position::default(), RefCell::new(take), Cell::new(false));
-    let input = Measured::new(BufReader::new(start.chain(input)), &position);
+    let input = Measured::new(BufReader::new(start.as_slice().chain(input)), &position);
     let mut json = serde_json::Deserializer::from_reader(input);
     let objects = Objects {
         position: &position,
@@ -87,15 +87,15 @@ pub(super) fn read(mut input: impl Read, take: impl FnMut(Object) -> bool) -> Re
     }
 }
 
-/// Returns the first bytes of an input without a byte-order mark, or says what else the input is.
-fn text_start(start: &[u8]) -> Result<&[u8], String> {
-    let reason = match without_mark(start).map_err(|error| error.to_string())? {
+/// Says what an input is, if its first bytes are no text.
+fn check_start(start: &[u8]) -> Result<(), String> {
+    let reason = match &*text::follow_mark(start).map_err(|error| error.to_string())? {
         [0x1f, 0x8b, ..] => "it is compressed; pipe it through `gzip -dc`",
         [0x28, 0xb5, 0x2f, 0xfd] => "it is compressed; pipe it through `zstd -dc`",
         start if start.contains(&0) => {
             "it is not text; to read a file written by `kvctl backup`, use `raftkv restore`"
         }
-        start => return Ok(start),
+        _ => return Ok(()),
     };
     Err(reason.to_owned())
 }
