@@ -1,5 +1,6 @@
 //! The client: sends requests and returns typed answers.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -441,6 +442,7 @@ impl Client {
         }
         let timeout = self.timeout;
         let mut patience = Patience::new(kind.last_start(deadline, timeout), self.shared.attempts);
+        let mut incompatible = BTreeSet::new();
         loop {
             let begun = Instant::now();
             let (endpoint, delivery) = self.attempt(asked, kind, request.clone(), deadline).await;
@@ -461,7 +463,14 @@ impl Client {
                 Asked::Anyone => whom,
                 Asked::Node(_) => Whom::AnyoneLater,
             };
+            let is_hopeless = error.is_of_another_release() && {
+                incompatible.insert(endpoint.address().clone());
+                let is_incompatible = |known: &Arc<Endpoint>| incompatible.contains(known.address());
+                matches!(asked, Asked::Node(_))
+                    || self.endpoints(|endpoints| endpoints.all().iter().all(is_incompatible))
+            };
             let is_over = patience.is_over(error)
+                || is_hopeless
                 || kind == Kind::Write
                     && patience.is_too_late_for_write(took)
                     && !self.finds_ready_node(&endpoint, patience.deadline).await;

@@ -431,7 +431,7 @@ impl Connection {
 
 #[cfg(test)]
 mod tests {
-    use raftkv_protocol::{AuthRequest, BASE_FEATURES, ClusterVersion, ErrorCode, Reason, Secret};
+    use raftkv_protocol::{AuthRequest, BASE_FEATURES, Secret};
     use tokio::net::TcpListener;
 
     use super::*;

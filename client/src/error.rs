@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftkv_protocol::{ErrorCode, Failure, Reason, Revision};
+use raftkv_protocol::{ErrorCode, Failure, Reason, RejectionCode, Revision};
 use raftkv_tls::TlsError;
 use thiserror::Error;
 
@@ -124,6 +124,12 @@ pub enum UnknownReason {
 }
 
 impl Error {
+    /// Returns whether the server has a release that this library does not talk to.
+    pub(crate) fn is_of_another_release(&self) -> bool {
+        matches!(self, Error::Unreachable(cause) if matches!(&**cause,
+            ConnectionError::Rejected { rejection, .. } if rejection.code == RejectionCode::UnsupportedVersion))
+    }
+
     /// Reports whether the write may have been applied.
     #[must_use]
     pub fn applied(&self) -> Applied {

@@ -125,8 +125,8 @@ pub(crate) fn check_release(features: u64) -> Result<(), Rejection> {
     }
     Err(Rejection {
         code: RejectionCode::UnsupportedVersion,
-        message: "raftkv 0.9 does not work with nodes of 0.7 or older: take a backup with their kvctl, stop all nodes, \
-                  and start them with the new release"
+        message: "raftkv 0.9 does not work with nodes of 0.7 or older: upgrade them. If that is the whole cluster, first take \
+                  a backup with their kvctl, and stop all nodes"
             .to_owned(),
     })
 }

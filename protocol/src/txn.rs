@@ -19,7 +19,7 @@ use crate::kv::check_end;
 use crate::{ErrorCode, Failure, KeyValue, LeaseId, Limits, Query, Record, Revision};
 
 /// Maximum number of conditions and operations in a transaction, including both branches and nested
-/// transactions. More than [`MAX_TXN_KEYS`] need cluster version 2.
+/// transactions.
 pub const MAX_TXN_OPS: usize = 50_000;
 
 /// Maximum number of distinct keys in all ranges of a transaction. Must be equal on every node, because it

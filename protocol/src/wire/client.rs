@@ -5,7 +5,7 @@
 //!                                             Write, WriteOnce               the encoded command
 //!                                             WriteBy, WriteFrom             the author, the encoded command
 //!                                             Member, Range, Watch, Backup   the encoded arguments
-//!                                             History, Auth, Member table          the encoded arguments
+//!                                             History, Auth, MemberTable     the encoded arguments
 //! response   ResponseHeader, then raw bytes   Found, Read                    the value
 //!                                             Members                        the list
 //!                                             Range                          remaining times to live, if requested

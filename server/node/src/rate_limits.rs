@@ -211,7 +211,7 @@ impl Counters {
     /// Counts a request of a call.
     ///
     /// # Errors
-    /// The first limit that has no free space for the call. No limit counts it then.
+    /// The first limit that the call would exceed. No limit counts it then.
     pub fn admit<'a>(
         &mut self,
         limits: &'a [RateLimit],

@@ -6,7 +6,7 @@
 //!     replica.poll(now, &mut outputs)         // one batch: propose, replicate, apply, answer
 //!     carry out every output, in order
 //! ```
-//! There is no clock, randomness or I/O in this folder: time and a seed are arguments, and everything else
+//! There is no clock, randomness or I/O in this crate: time and a seed are arguments, and everything else
 //! leaves as an output.
 //!
 //! # Invariants

@@ -46,7 +46,7 @@ mod tests {
             b"\xff\xfe{\0}\0",
             b"\xfe\xff\0{\0}",
         ] {
-            assert_eq!(json_text(body, EXAMPLE).ok(), Some(&b"{}"[..]));
+            assert_eq!(json_text(body, EXAMPLE).ok().as_deref(), Some(&b"{}"[..]));
         }
     }
 
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn the_parser_judges_the_rest() {
         for body in [&b"{\"a=b\":1}"[..], b"[]", b"-5", b"\"a=b\"", b"{a:1}", b"tru"] {
-            assert_eq!(json_text(body, EXAMPLE).ok(), Some(body));
+            assert_eq!(json_text(body, EXAMPLE).ok().as_deref(), Some(body));
         }
     }
 }

@@ -121,8 +121,6 @@ impl Encoder {
                 count: Some(count),
                 cursor: Some(Nullable(last.cursor.as_deref().map(cursor_text))),
                 revision: Some(last.at.0),
-                error: None,
-                code: None,
             });
             out.extend_from_slice(&listing[HEAD.len()..]);
         } else if self.shape == Shape::CountOnly {

@@ -174,7 +174,7 @@ impl Users {
                 drop(listed.limits.remove(scope).ok_or(AuthError::LimitNotFound)?)
             }
             AdminCommand::SetSizeLimit(limit) => {
-                drop(listed.size_limits.insert(limit.prefix.clone(), limit.max_bytes))
+                listed.size_limits.insert(limit.prefix.clone(), limit.max_bytes);
             }
             AdminCommand::RemoveSizeLimit(prefix) => drop(
                 listed

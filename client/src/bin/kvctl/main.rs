@@ -88,7 +88,7 @@ fn run(arguments: &Arguments) -> Result<Outcome, CommandError> {
         Command::Token(token) => Box::pin(token.run(options)),
         Command::User(user) => Box::pin(user.run(options)),
         Command::Role(role) => Box::pin(role.run(options)),
-        Command::Admin(auth) => Box::pin(auth.run(options)),
+        Command::Auth(auth) => Box::pin(auth.run(options)),
         Command::Limit(limit) => Box::pin(limit.run(options)),
         Command::Quota(quota) => Box::pin(quota.run(options)),
         Command::Whoami(whoami) => Box::pin(whoami.run(options)),

@@ -464,7 +464,7 @@ impl<B: Base, D: Disk> Replay<'_, B, D> {
         flush_now(&mut self.store, &files, vec![configuration])
     }
 
-    /// Flushes, and continues with changed checkpoint and without history.
+    /// Flushes, and continues with a changed checkpoint and without history.
     fn restart(&mut self, change: impl FnOnce(&mut Checkpoint)) -> Result<(), StoreError> {
         self.flush()?;
         let mut metadata = checkpoint_in(&self.target.base.view()?)?.expect("a flush writes its metadata");

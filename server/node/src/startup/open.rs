@@ -297,7 +297,7 @@ fn remove_leftovers<D: Directory>(
     store: StoreNumber,
     is_leftover: impl Fn(StoreNumber) -> bool,
 ) -> Result<(), Fault> {
-    // Each cached response takes the next number. A much higher one is an operator's, such as the date of a copy.
+    // Each received snapshot takes the next number. A much higher one is an operator's, such as the date of a copy.
     let is_leftover = |other: StoreNumber| is_leftover(other) && other.0.saturating_sub(store.0) < 1_000;
     remove_history_of(directory.disk(), is_leftover)?;
     let is_unused = |name: &&String| *name == SCRATCH || store_of_base(name).is_some_and(is_leftover);

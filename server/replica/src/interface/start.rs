@@ -162,12 +162,8 @@ impl Replica {
 fn log_restart(shared: &SharedState, out: &mut Outbox) {
     let (ours, stored) = (&shared.config.introduction, shared.members.current());
     let may_grow = may_grow(shared.members.bootstrap_payload().as_ref());
-    let ignored_join = shared
-        .config
-        .join
-        .first()
-        .cloned()
-        .filter(|_| shared.is_bootstrapped_alone());
+    let ignored_join =
+        (!shared.config.join.is_empty() && shared.is_bootstrapped_alone()).then(|| shared.join_flag());
     let log_events = [
         ignored_flags(ours, stored).filter(|_| !may_grow),
         // A log that has not reached the admission needs no command.

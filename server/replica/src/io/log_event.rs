@@ -28,7 +28,7 @@ pub enum LogEvent {
     NoAnswerToJoin { at: Address },
     /// `--join` is ignored, because the data directory already holds a cluster that this node has
     /// bootstrapped alone.
-    JoinIgnored { at: Address },
+    JoinIgnored { at: String },
     /// A cluster that was contacted does not list this node's identity; `command` fixes that.
     NotAMember {
         cluster: raftkv_protocol::ClusterId,

@@ -123,7 +123,7 @@ pub enum Output {
     RecordDamage(Box<DamageRecord>),
     /// Durably make this received store the current one, and keep the log; answered by `Input::StoreSwitched`.
     SwitchStore(StoreNumber),
-    /// Call `life::release_aside` until this much disk space is free, or nothing is left. It has no answer.
+    /// Call `startup::release_aside` until this much disk space is free, or nothing is left. It has no answer.
     ReleaseAside { wanted_bytes: u64 },
     /// Survey the store that is current on the disk, and verify its whole state; answered by `Input::Rechecked`. An
     /// empty store can be open in its place.

@@ -67,6 +67,11 @@ impl SharedState {
         })
     }
 
+    /// The value of `--join`.
+    pub(crate) fn join_flag(&self) -> String {
+        Vec::from_iter(self.config.join.iter().map(ToString::to_string)).join(",")
+    }
+
     /// Warns if this node accepts writes alone although its flags name other nodes.
     pub(crate) fn only_voter_warning(&self) -> Option<Warning> {
         let ours = &self.config.introduction;
@@ -75,14 +80,28 @@ impl SharedState {
         }
         let cure = match others(ours).next() {
             Some(_) => "start the other nodes of --peers, or remove the flag".to_owned(),
+            None if self.config.join.is_empty() => return None,
             None => format!(
                 "--join {} has no effect on it. To join that cluster, start this node with an empty data \
                  directory; otherwise remove the flag",
-                self.config.join.first()?
+                self.join_flag()
             ),
         };
         Some(WarningKind::OnlyVoter.warning(format!(
             "this node is the only voter of its cluster, so each write is on one disk: {cure}"
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reported_warning_lasts_until_its_time() {
+        let (mut reported, warning) = (Reported::default(), WarningKind::EtcdData.warning("old files"));
+        reported.add(warning.clone(), Time(10));
+        assert_eq!(Vec::from_iter(reported.current(Time(9))), [warning]);
+        assert_eq!(reported.current(Time(10)).count(), 0);
     }
 }

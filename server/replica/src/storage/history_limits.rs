@@ -1,6 +1,6 @@
 //! How much history the leader keeps.
 //!
-//! The budget for the volume (R130) and a limit that the operator has set always hold. From cluster version 2 on, the default limits give way to
+//! The budget for the volume (R130) and a limit that the operator has set always hold. The default limits give way to
 //! clients that compact history themselves, as far as disks and open files allow:
 //! - While another compaction is expected, they do not apply.
 //! - Otherwise the last [`RECENT_US`] may exceed them by [`RECENT_FACTOR`]. kube-apiserver compacts for the first

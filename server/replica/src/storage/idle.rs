@@ -82,7 +82,7 @@ impl Idle {
         self.wanted_flush
     }
 
-    /// Returns whether flushed memtables are freed although their budget has free space.
+    /// Returns whether flushed memtables are freed although their budget is not used up.
     pub(crate) fn frees_memtables(&self, shared: &SharedState) -> bool {
         self.was_idle && shared.config.memory_defaults.memtables && self.work(shared) <= MAX_WORK
     }

@@ -87,8 +87,6 @@ documents! {
         count: Option<u64> = "Number of keys in this answer.",
         cursor: Option<Nullable<String>> = "Cursor of the next page; null: this is the last page.",
         revision: Option<u64> = "The revision of the state that is listed.",
-        error: Option<String> = "Only from servers up to 0.5: the reason for the early end of the listing. Later ones break off the transfer.",
-        code: Option<String> = "The code of that error.",
     }
     answer Usage<'a> {
         entries: Vec<UsageEntry<'a>> = "The largest keys and folders directly below the prefix, largest first.",

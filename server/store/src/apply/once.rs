@@ -111,24 +111,24 @@ impl Store {
     fn answer_of_cached_response(&self, key: &[u8], fingerprint: u64) -> Option<Outcome> {
         let cached_response = self
             .cached_response(key)
-            .expect("an entry waits for its receipt")?;
+            .expect("an entry waits for its cached response")?;
         let counts = self.tables.batches.counts(key, cached_response, self.log_time_us);
         counts.then(|| cached_response.answer(fingerprint))
     }
 
-    /// The last receipt of an idempotency key, if it has one. `None`: it must be looked up.
+    /// The last cached response of an idempotency key, if it has one. `None`: it must be looked up.
     fn cached_response(&self, key: &[u8]) -> Option<Option<&CachedResponse>> {
         let active = self.tables.batches.cached_responses.get(key);
         if let Some(cached_response) = active.or_else(|| self.memtables.find_cached_response(key)) {
             return Some(Some(cached_response));
         }
         let has_all = !self.rules.has_cached_responses || self.memtables.dropped().is_none();
-        if has_all || mutant("receipt_not_looked_up") {
+        if has_all || mutant("cached_response_not_looked_up") {
             return Some(None);
         }
         let gathered = self.gathered.cached_responses.get(key)?.as_ref();
         if gathered.is_some() {
-            mark("idempotency key: receipt looked up");
+            mark("idempotency key: cached response looked up");
         }
         Some(gathered)
     }

@@ -130,7 +130,7 @@ impl Memtables {
             .find_map(|immutable| immutable.memtable.get(key))
     }
 
-    /// The newest receipt of an idempotency key in the immutable memtables.
+    /// The newest cached response of an idempotency key in the immutable memtables.
     pub(crate) fn find_cached_response(&self, key: &[u8]) -> Option<&CachedResponse> {
         let mut newest_first = self.immutable.iter().rev();
         newest_first.find_map(|immutable| immutable.cached_responses().get(key))

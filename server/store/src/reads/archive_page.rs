@@ -92,7 +92,7 @@ impl ArchiveParams {
                 page.changes.push(change);
             }
         }
-        // A full page has no free space for the tables.
+        // A full page has no room for the tables.
         page.present = (bytes < PAGE_BYTES).then(|| self.present());
         Ok(page)
     }

@@ -6,7 +6,7 @@
 //! key.rs         in-memory representation of keys
 //! rows.rs        keys of the LSM store's rows
 //! reading.rs     reads of single rows from the LSM store
-//! checkpoint.rs  checkpoint
+//! checkpoint.rs  what a restart needs besides the records
 //! wall_clock.rs  wall-clock times recorded in the log
 //! authors.rs     names of clients recorded in the log
 //! ```

@@ -11,7 +11,7 @@
 //! - A received snapshot becomes the current store only when it is complete, durable and verified.
 //! - A row is sent only after the checksum of its whole table was verified for this snapshot (R101).
 //! - From cluster version 5 on, it has no value that a trim has made unreadable (R121).
-//! - Its cached response never fills the disk, and a lack of space does not stop the node.
+//! - Receiving it never fills the disk, and a lack of space does not stop the node.
 //! - Memory use does not depend on the amount of data: the sender needs one part for each receiver, the
 //!   receiver one part and a batch of [`BATCH_BYTES`].
 //!

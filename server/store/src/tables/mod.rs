@@ -32,7 +32,7 @@
 //! | `store/apply/execute.rs`, `store/apply/needs.rs` | the call; the records that it reads, if any |
 //! | `store/effects.rs` | its number in the state hash |
 //! | `access/audit/actions.rs` | its line in the audit trail |
-//! | `extensions.rs`, `store/tables/outcome.rs` | only for a new kind of answer: a variant of `ExtensionAnswer` |
+//! | `protocol/src/`, `store/tables/outcome.rs` | only for a new kind of answer: a variant of `Answer` |
 //!
 //! Each interface that offers the command adds its own files, and the simulator its model.
 

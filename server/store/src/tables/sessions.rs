@@ -270,7 +270,7 @@ impl Sessions {
         let owner = Owner::of_session(once.session);
         let mut room =
             (MAX_BYTES_PER_SESSION - session.kept_bytes).min(MAX_BYTES.saturating_sub(self.kept_bytes));
-        // The result of a put takes no free space, and is too frequent for a needless search.
+        // The result of a put uses none of that budget, and is too frequent for a needless search.
         if rules.charges_callers && !matches!(outcome, Ok(Answer::Put { .. })) {
             room = room.min(share_of(MAX_BYTES).saturating_sub(self.owned_bytes.of(owner)));
         }

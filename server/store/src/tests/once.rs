@@ -126,7 +126,7 @@ fn a_key_answers_for_exactly_one_day_and_then_frees_its_rows() {
     let second = write(&mut a, DAY_MS + 5, b"key");
     assert_ne!(second, first);
     flush(&mut a);
-    // The end of the first batch leaves the second receipt of its key.
+    // The end of the first batch leaves the second cached response of its key.
     a.apply(DAY_MS + 9, &Command::Tick);
     restart(&mut a);
     assert_eq!(stored_rows(&a), [2, 1, 1]);
@@ -335,7 +335,7 @@ fn a_key_with_a_short_time_frees_its_rows_before_older_keys() {
     assert_eq!(write(&mut a, 100_004, b"short"), first);
     let second = write_on(&mut a, 100_005, b"short", (Some(1000), None));
     assert_ne!(second, first);
-    // The first queue keeps its cached responses for 128 s. Its end leaves the second receipt of the key.
+    // The first queue keeps its cached responses for 128 s. Its end leaves the second cached response of the key.
     a.apply(128_005, &Command::Tick);
     restart(&mut a);
     assert_eq!((stored_rows(&a), keys(&a).count), ([3, 2, 2], 2));

@@ -1,7 +1,7 @@
 //! The budget for parts that are larger than the whole queue of a connection (R133).
 //!
 //! A revision cannot be split, so each queue takes one part of any size. Without this budget, one large delete would take
-//! its size once for each distinct request that watches it. A connection whose part finds no free space lags, and waits for its turn.
+//! its size once for each distinct request that watches it. A connection whose part does not fit lags, and waits for its turn.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -27,7 +27,7 @@ pub(super) struct LargeParts {
     /// The queued parts by their numbers, with the number of their connections.
     held: BTreeMap<u64, (LargePart, usize)>,
     shares: Shares<ClientKey>,
-    /// The connections that have found no free space, the first one first.
+    /// The connections whose parts did not fit, the first one first.
     waiting: VecDeque<(ConnectionId, LargePart)>,
 }
 

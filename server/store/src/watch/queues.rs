@@ -251,7 +251,7 @@ impl Hub {
         true
     }
 
-    /// Lets the connections continue whose large parts have free space now.
+    /// Lets the connections continue whose large parts fit now.
     pub(super) fn wake_for_large_parts(&mut self) {
         for connection in self.large_parts.next_turn(self.settings.max_held_bytes) {
             if let Some(this) = self.connections.get_mut(&connection) {

@@ -21,7 +21,7 @@ use super::disasters::DisasterStep;
 use super::machine::{Machine, Waiting};
 use super::promises::is_quorum;
 use super::starts::WORLD_BEGINS_US;
-use super::{Happening, Micros, ProcessId, World};
+use super::{Happening, Micros, ProcessId, World, of_a_process};
 use crate::end::End;
 use crate::observer::Branches;
 use crate::schedule::Action;
@@ -142,19 +142,7 @@ impl World {
         };
         let has_faults = matches!(phase, Phase::Faults { .. });
         match happening {
-            Happening::Poll(_)
-            | Happening::Timer(_)
-            | Happening::Message { .. }
-            | Happening::Reset { .. }
-            | Happening::Synced(_)
-            | Happening::MarkDue(_)
-            | Happening::Read(..)
-            | Happening::Store(..)
-            | Happening::MakeLog(..)
-            | Happening::Start { .. }
-            | Happening::Forwarded(_)
-            | Happening::ForwardEnds { .. }
-            | Happening::Disaster(DisasterStep::Branches) => true,
+            of_a_process!() | Happening::Message { .. } | Happening::Disaster(DisasterStep::Branches) => true,
             Happening::Step(number) | Happening::Strike { number, .. } => {
                 has_faults && is_always_survived(&self.scenario.steps[*number].action)
             }

@@ -743,3 +743,21 @@ impl World {
             .position(|machine| machine.address == *address && machine.displaced_by.is_none())
     }
 }
+
+/// The pattern of the events that belong to the process of one node.
+macro_rules! of_a_process {
+    () => {
+        Happening::Poll(_)
+            | Happening::Timer(_)
+            | Happening::Reset { .. }
+            | Happening::Synced(_)
+            | Happening::MarkDue(_)
+            | Happening::Read(..)
+            | Happening::Store(..)
+            | Happening::MakeLog(..)
+            | Happening::Start { .. }
+            | Happening::Forwarded(_)
+            | Happening::ForwardEnds { .. }
+    };
+}
+use of_a_process;

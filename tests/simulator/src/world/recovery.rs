@@ -28,7 +28,7 @@ use super::machine::identity;
 use super::operators::REFIT_US;
 use super::promises::Risk;
 use super::starts::WORLD_BEGINS_US;
-use super::{Happening, ProcessId, World};
+use super::{Happening, ProcessId, World, of_a_process};
 use crate::disasters::{LISTENS_US, Replacement, Source};
 use crate::observer::{Inheritance, Recovery};
 use crate::random::{Stream, mix_bytes, seed_of};
@@ -290,18 +290,8 @@ fn outlives_recovery(happening: &Happening) -> bool {
         | Happening::SweepEnds
         | Happening::Settle
         | Happening::CheckRest => true,
-        Happening::Poll(_)
-        | Happening::Timer(_)
+        of_a_process!()
         | Happening::Late(..)
-        | Happening::Reset { .. }
-        | Happening::Synced(_)
-        | Happening::MarkDue(_)
-        | Happening::Read(..)
-        | Happening::Store(..)
-        | Happening::MakeLog(..)
-        | Happening::Start { .. }
-        | Happening::Forwarded(_)
-        | Happening::ForwardEnds { .. }
         | Happening::Request { .. }
         | Happening::Cancel { .. }
         | Happening::Reply { .. }

@@ -248,3 +248,17 @@ fn a_cluster_with_users_remembers_its_archive() {
     let warning = warning_after(&mut cluster, 70, WarningKind::ArchiveStale);
     assert_eq!(warning, [0, 1, 2]);
 }
+
+#[test]
+fn an_archiver_of_an_old_release_is_told_to_upgrade() {
+    let request = ArchiveRequest::Retired(ChangesRequest {
+        after: None,
+        known: None,
+    });
+    let response = Cluster::ready(1).call(0, Request::Backup(BackupRequest::Archive(request)));
+    let failure = response.outcome.unwrap_err();
+    assert!(
+        failure.code == ErrorCode::BadRequest && failure.message.contains("upgrade kvctl"),
+        "{failure}"
+    );
+}

@@ -24,7 +24,16 @@ fn join_on_a_directory_with_a_cluster_of_its_own_is_warned_about() {
     cluster.reconfigure(1, joiner(2, 1));
     cluster.start(1);
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(count(&cluster, 1, &LogEvent::JoinIgnored { at: address(1) }), 1);
+    assert_eq!(
+        count(
+            &cluster,
+            1,
+            &LogEvent::JoinIgnored {
+                at: address(1).to_string()
+            }
+        ),
+        1
+    );
     assert!(is_ready(&cluster, 1), "its data is served as before");
 }
 
@@ -47,7 +56,16 @@ fn r102_a_node_that_joins_a_lone_founder_has_no_cluster_of_its_own() {
         cluster.node(1).raft().map(|raft| raft.last().index.get()),
         Some(1)
     );
-    assert_eq!(count(&cluster, 1, &LogEvent::JoinIgnored { at: address(1) }), 0);
+    assert_eq!(
+        count(
+            &cluster,
+            1,
+            &LogEvent::JoinIgnored {
+                at: address(1).to_string()
+            }
+        ),
+        0
+    );
 }
 
 #[test]
@@ -58,7 +76,16 @@ fn join_is_without_effect_and_without_a_warning_for_a_member() {
     cluster.reconfigure(0, joiner(1, 1));
     cluster.start(0);
     cluster.run_until("it is ready", |cluster| is_ready(cluster, 0));
-    assert_eq!(count(&cluster, 0, &LogEvent::JoinIgnored { at: address(1) }), 0);
+    assert_eq!(
+        count(
+            &cluster,
+            0,
+            &LogEvent::JoinIgnored {
+                at: address(1).to_string()
+            }
+        ),
+        0
+    );
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod bootstrapping;
 mod claims;
 mod cluster_version;
 mod consistency;
+mod damaged_log;
 mod disk_states;
 mod divergence;
 mod everyday;

@@ -13,10 +13,6 @@ fn set(cluster: &Cluster, node: usize, key: &str, bytes: usize) -> Reply {
     post(&cluster.url(node, "/set"), &body.to_string())
 }
 
-fn metrics(cluster: &Cluster, node: usize) -> String {
-    get(&cluster.url(node, "/metrics")).text
-}
-
 fn assert_kvctl_is_refused(kvctl: &Kvctl, line: &str) {
     let printed = run(kvctl, line);
     assert!(
@@ -87,10 +83,10 @@ fn an_idle_node_knows_the_size_after_a_restart_and_so_does_a_new_leader() {
     for node in 0..3 {
         cluster.stop(node);
         cluster.node_mut(node).start();
-        eventually("the size", || {
-            metrics(&cluster, node).contains("raftkv_prefix_bytes{prefix=\"shop/\"} 1024\n")
-        });
-        assert!(metrics(&cluster, node).contains("raftkv_prefix_limit_bytes{prefix=\"shop/\"} 1024\n"));
+        let metric = |name: &str| cluster.node(node).metric(&format!("{name}{{prefix=\"shop/\"}}"));
+        ok(run(&cluster.node(node).kvctl(), "get shop/a"));
+        eventually("the size", || metric("raftkv_prefix_bytes") == Some(1024.0));
+        assert_eq!(metric("raftkv_prefix_limit_bytes"), Some(1024.0));
         ok(run(&cluster.kvctl(), "status --wait 60s"));
     }
     assert_kvctl_is_refused(&cluster.kvctl(), "set shop/b 1");

@@ -2,10 +2,11 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::process::Stdio;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use raftkv_harness::{Cluster, Node, NodeFlags, PATIENCE, PortBlock, eventually};
+use raftkv_harness::{Cluster, Kvctl, Node, NodeFlags, PATIENCE, PortBlock, Printed, eventually};
 use raftkv_protocol::{
     Answer, BASE_FEATURES, CheckedCommand, ClusterId, Command, Condition, Consistency, ErrorCode,
     FrameDecoder, HandshakeReply, Hello, HistoryEpoch, Limits, MAGIC, NodeId, RejectionCode, Request,
@@ -343,7 +344,7 @@ fn a_node_of_an_older_release_is_refused_with_advice_in_the_log() {
 }
 
 #[test]
-fn a_node_that_reaches_an_older_release_logs_the_advice() {
+fn a_node_or_client_that_reaches_an_older_release_gives_the_advice() {
     let (directory, ports) = (tempfile::tempdir().unwrap(), PortBlock::take().unwrap());
     let old = TcpListener::bind("127.0.0.1:0").unwrap();
     let (native_port, http_port, join) = (ports.port(0), ports.port(1), old.local_addr().unwrap());
@@ -367,13 +368,28 @@ fn a_node_that_reaches_an_older_release_logs_the_advice() {
     let (mut reply, mut connections) = (BytesMut::new(), Vec::new());
     encode_handshake_reply(&mut reply, &welcome);
     old.set_nonblocking(true).unwrap();
-    eventually("the advice", || {
+    let mut welcome_one = || {
         if let Ok((mut stream, _)) = old.accept() {
             stream.write_all(&reply).unwrap();
             connections.push(stream);
         }
+    };
+    eventually("the advice", || {
+        welcome_one();
         node.output().contains(UPGRADE_ADVICE)
     });
+
+    let mut kvctl = Kvctl::new(&[join.port()])
+        .command(&["get", "k", "--timeout=1h"])
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    eventually("that kvctl gives up before its time-out", || {
+        welcome_one();
+        kvctl.try_wait().unwrap().is_some()
+    });
+    let printed = Printed::from(kvctl.wait_with_output().unwrap());
+    assert!(printed.stderr.contains(UPGRADE_ADVICE), "{printed:?}");
 }
 
 #[test]

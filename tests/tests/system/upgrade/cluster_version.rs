@@ -90,10 +90,6 @@ pub(super) fn complete_upgrade(cluster: &mut Cluster, load: &Load) {
         1,
         &["limit", "set", "--prefix=limited/", "--size=1MiB"],
     ));
-    let mut released_list = released("kvctl");
-    released_list
-        .args(cluster.node(1).kvctl().arguments())
-        .args(["limit", "list"]);
     released_kvctl_backs_up_and_archives(cluster, load);
     released_server_does_not_start(cluster, load);
     released_server_does_not_join(cluster, load);
@@ -143,6 +139,7 @@ fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
         command
     };
     let run = |line: &str| Printed::from(command(line).output().expect("kvctl runs"));
+    assert!(ok(run("limit list")).contains("0 calls per second"));
     ok(run("backup backup"));
     ok(run("archive verify backup"));
     let mut archiver = command("archive run archive").spawn().expect("kvctl runs");
@@ -156,6 +153,8 @@ fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
         restored.start_node(0);
         restored.wait_until_ready();
         assert_eq!(restored.get(0, "limited/k").status, 429, "{file}");
+        let limits = ok(restored.kvctl().run(&["limit", "list"]));
+        assert!(limits.contains("size 1.0 MiB"), "{file}: {limits}");
     }
 }
 

@@ -109,7 +109,7 @@ impl Leader {
             let id = early_id(id);
             shared.send(from, Message::ReadIndexReply { id, index });
         }
-        // The round is necessary in any case: the peer may reach no witness, or be of an older release.
+        // The round is necessary in any case: the peer may reach no witness.
         self.gather(shared, Reader::Peer(from, id));
     }
 

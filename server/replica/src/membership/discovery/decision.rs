@@ -179,7 +179,7 @@ impl Leads<'_> {
     }
 
     /// Returns whether the node may ask the cluster at an address for its place. If no files or answers name that, it must have
-    /// had all addresses of the flags. Releases up to 0.5 do not tell theirs.
+    /// had all addresses of the flags.
     pub(in crate::membership) fn permit(
         &self,
         address: &Address,

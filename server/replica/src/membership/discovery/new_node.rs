@@ -1,7 +1,7 @@
 //! A node without a log. It introduces itself until `decision.rs` lets it found a cluster, or a member lets it in.
 //!
 //! ```text
-//! New node ─(all listed peers agree, this node has the smallest name)─► Creating ─(LogCreated)─► Formed
+//! New node ─(all listed peers agree, this node has the smallest name)─► Creating ─(LogCreated)─► Running
 //!    ├──────(Bootstrap: bootstrap entry of a member, which lists this node)─►┤
 //!    └──────(Admit: admission to a running cluster, after a join request)───►┘
 //! ```

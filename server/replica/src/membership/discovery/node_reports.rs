@@ -21,7 +21,7 @@ pub(crate) struct NodeReports {
     rows: BTreeMap<Address, Sender>,
     /// The last introduction of any node with a log. It outlasts the directory of its sender.
     last_list: Option<Introduced>,
-    /// The highest cluster versions of new nodes. Such a report precedes each report, and names no address.
+    /// The highest cluster versions of new nodes. The message with the version precedes each report, and names no address.
     versions: BTreeMap<NodeId, (ClusterVersion, Time)>,
 }
 

@@ -1,4 +1,4 @@
-//! Reads of several keys at one revision; see [`Node::name_further_keys`](crate::Node::name_further_keys).
+//! Reads of several keys at one revision; see `ReadOptions::further_keys`.
 //!
 //! Such a read waits for at most one lookup that succeeds. Its answer ends at the size of a page, or before the first
 //! record that is still missing in memory.

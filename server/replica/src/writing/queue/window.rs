@@ -152,7 +152,7 @@ impl Window {
         if self.is_shared(now) { SHARED_US } else { LONE_US }
     }
 
-    /// The weight that takes as long as the work for which the log has free space.
+    /// The weight that takes as long as the work that the log may hold.
     pub(super) fn room(&self, now: Time) -> u64 {
         let estimate_us = |open: &Open| self.estimate_us(&open.owner);
         let left_us = self

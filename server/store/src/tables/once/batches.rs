@@ -132,7 +132,7 @@ pub(crate) struct Batches {
 }
 
 impl Batches {
-    /// Returns whether the last receipt of `key` still answers a retry.
+    /// Returns whether the last cached response of `key` still answers a retry.
     pub(crate) fn counts(&self, key: &[u8], cached_response: &CachedResponse, log_time_us: u64) -> bool {
         let share = self.by_queue.get(&cached_response.queue(key));
         let first = share.and_then(|share| share.batches.front());

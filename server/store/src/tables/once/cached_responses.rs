@@ -169,7 +169,7 @@ impl ChangedCachedResponses {
                 change(rows::cached_response_row(key), None);
                 continue;
             }
-            mark("idempotency key: receipt flushed");
+            mark("idempotency key: cached response flushed");
             let order_row =
                 rows::cached_response_order_row(cached_response.queue(key), cached_response.number);
             change(order_row, Some(Bytes::copy_from_slice(key)));

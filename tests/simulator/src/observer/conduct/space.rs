@@ -176,7 +176,7 @@ impl Space {
         Ok(())
     }
 
-    /// `without_room` is the result of [`Space::last_without_room`] before the poll.
+    /// `without_room` is the result of [`Space::last_without_free_space`] before the poll.
     pub(super) fn check(
         &mut self,
         node: &Replica,

@@ -1,4 +1,4 @@
-//! Changes of the members, and clusters that have free space for them.
+//! Changes of the members, and clusters that have room for them.
 
 use std::time::Duration;
 

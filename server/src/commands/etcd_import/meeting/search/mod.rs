@@ -427,7 +427,9 @@ fn the_search_finds_each_planted_fault() {
     ];
     for (fault, violation, first) in faults {
         FAULT.set(fault);
-        let found = (first..first + 50 * SEEDS).find(|seed| run(*seed) == Err(violation));
+        let found = (first..SEEDS)
+            .chain(0..first)
+            .find(|seed| run(*seed) == Err(violation));
         let seed = found.unwrap_or_else(|| panic!("{fault} causes no {violation:?}"));
         println!("{fault}: {violation:?} with seed {seed}");
     }
