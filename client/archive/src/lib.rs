@@ -1,7 +1,7 @@
 //! The engine of `kvctl archive`: a continuous backup, from which the state at any revision or time can be restored.
 //!
 //! ```text
-//! archive.rs    the operations
+//! handle.rs     the operations
 //! format.rs     names and contents of the files             pure
 //! sealing.rs    encryption of their blocks
 //! key_sets.rs   the public keys of encrypted files
@@ -29,7 +29,6 @@
 //! stay clear in an encrypted archive, so the archiver needs no secret. `extract` sorts a full backup and the later
 //! changes on disk, up to a revision or time, and `server restore` reads the result (`protocol/src/archive/state.rs`).
 
-mod archive;
 mod backup_file;
 mod catalog;
 mod clock;
@@ -39,6 +38,7 @@ mod error;
 mod extract;
 mod files;
 mod format;
+mod handle;
 mod inspect;
 mod key_sets;
 mod log;
@@ -57,11 +57,11 @@ mod storage;
 mod tests;
 mod users;
 
-pub use archive::Archive;
 pub use clock::Setback;
 pub use cluster::{Cluster, ClusterError};
 pub use error::ArchiveError;
 pub use extract::Extract;
+pub use handle::Archive;
 pub use inspect::{KeyPeriod, Summary, verify_file};
 pub use key_sets::describe_keys;
 pub use log::{Log, LogEntry};

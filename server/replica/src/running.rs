@@ -331,7 +331,7 @@ impl RunningNode {
             Input::FetchDamaged { fetch, damage } => is_repairable = self.log_damaged(damage, Some(fetch)),
             Input::DamageLocated { cause } => self.repair.describe(cause),
             Input::Rechecked(result) => self.repair.rechecked(&self.shared, now, result),
-            Input::PartialRepairResult(result) => self.mended(now, *result, out),
+            Input::PartialRepairResult(result) => self.partially_repaired(now, *result, out),
             Input::StoreSwitched => self.state_switched(now, out),
             Input::HistoryRepair(repair) => self.history_repair(&repair, out),
             Input::KeepReplaced(is_wanted) => self.shared.store.keep_replaced(is_wanted),

@@ -368,7 +368,7 @@ impl NodeLoop {
             Output::SwitchStore(store) => self.snapshots.switch(store),
             Output::ReleaseAside { wanted_bytes } => self.snapshots.release_aside(wanted_bytes),
             Output::Recheck => self.snapshots.recheck(),
-            Output::PartialRepair(job) => self.snapshots.mend(job, self.store.files().clone()),
+            Output::PartialRepair(job) => self.snapshots.repair_partially(job, self.store.files().clone()),
             Output::Lookup { lookup, keys, ranges } => self.store.look_up(lookup, keys, ranges),
             Output::Record(events) => self.record(events),
             Output::ReadPage { job, .. } => self.store.ranges().read(job),

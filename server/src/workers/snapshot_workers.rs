@@ -109,7 +109,7 @@ impl SnapshotWorkers {
         let _ = self.takes.send(TakeJob::Part(part, intact));
     }
 
-    pub(crate) fn mend(&self, job: Box<PartialRepairJob>, files: StoreFiles) {
+    pub(crate) fn repair_partially(&self, job: Box<PartialRepairJob>, files: StoreFiles) {
         let _ = self.takes.send(TakeJob::PartialRepair(job, files));
     }
 
@@ -243,7 +243,7 @@ fn take(
                 event_queue.input(event_queue.with_incidents(take)?);
             }
             TakeJob::PartialRepair(job, files) => {
-                let result = incoming.mend(*job, &files, reserve_bytes)?;
+                let result = incoming.repair_partially(*job, &files, reserve_bytes)?;
                 result.into_iter().for_each(|input| event_queue.input(input));
             }
             TakeJob::Abandon => incoming.give_up(),

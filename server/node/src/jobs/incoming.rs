@@ -12,7 +12,7 @@ use raftkv_replica::{
 use raftkv_store::snapshot::{Intake, Received, Stores, Taken};
 use raftkv_store::{StoreError, StoreNumber};
 
-use super::partial_repair::Mender;
+use super::partial_repair::PartialRepairer;
 use super::{Incident, StoreFiles, remove_stores};
 use crate::startup::{Directory, base_directory};
 
@@ -74,7 +74,7 @@ pub struct Incoming<D: Directory> {
     newest: StoreNumber,
     current: Option<Reception<D>>,
     received: ReceivedStores<D>,
-    mender: Mender<D>,
+    repairer: PartialRepairer<D>,
 }
 
 /// An incomplete snapshot.
@@ -88,7 +88,7 @@ impl<D: Directory> Incoming<D> {
     /// Prepares for snapshots that replace the store `current`.
     pub fn new(directory: D, current: StoreNumber) -> Incoming<D> {
         Incoming {
-            mender: Mender::new(directory.clone()),
+            repairer: PartialRepairer::new(directory.clone()),
             directory,
             first: current,
             newest: current,
@@ -100,7 +100,7 @@ impl<D: Directory> Incoming<D> {
     /// Reads the rows for other members from the files beside which the node waits, if it does.
     #[must_use]
     pub fn beside(mut self, files: Option<D>) -> Incoming<D> {
-        self.mender = files.map_or(self.mender, Mender::beside);
+        self.repairer = files.map_or(self.repairer, PartialRepairer::beside);
         self
     }
 
@@ -187,14 +187,14 @@ impl<D: Directory> Incoming<D> {
     ///
     /// # Errors
     /// If a write fails for another reason than a lack of space.
-    pub fn mend(
+    pub fn repair_partially(
         &mut self,
         job: PartialRepairJob,
         files: &StoreFiles<D>,
         reserve_bytes: u64,
     ) -> Result<Option<Input>, StoreError> {
         let place = (!self.is_busy()).then_some((StoreNumber(self.newest.0 + 1), reserve_bytes));
-        let result = self.mender.run(job, files, place)?;
+        let result = self.repairer.run(job, files, place)?;
         if let Some(PartialRepairResult::Done {
             store: Some(store), ..
         }) = result

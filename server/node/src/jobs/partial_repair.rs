@@ -65,7 +65,7 @@ struct Unopened<D: Directory> {
 type NewStore = Option<(StoreNumber, u64)>;
 
 /// The jobs of `Output::PartialRepair`.
-pub(super) struct Mender<D: Directory> {
+pub(super) struct PartialRepairer<D: Directory> {
     directory: D,
     /// Whether the node only reads this directory, and cannot repeat its log.
     is_beside: bool,
@@ -95,9 +95,9 @@ fn unless_failed(
     }
 }
 
-impl<D: Directory> Mender<D> {
-    pub(super) fn new(directory: D) -> Mender<D> {
-        Mender {
+impl<D: Directory> PartialRepairer<D> {
+    pub(super) fn new(directory: D) -> PartialRepairer<D> {
+        PartialRepairer {
             directory,
             is_beside: false,
             patch: None,
@@ -105,10 +105,10 @@ impl<D: Directory> Mender<D> {
         }
     }
 
-    pub(super) fn beside(directory: D) -> Mender<D> {
-        Mender {
+    pub(super) fn beside(directory: D) -> PartialRepairer<D> {
+        PartialRepairer {
             is_beside: true,
-            ..Mender::new(directory)
+            ..PartialRepairer::new(directory)
         }
     }
 

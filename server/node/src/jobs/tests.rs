@@ -34,7 +34,7 @@ fn a_recheck_and_the_beginning_of_a_mend_make_no_sync() {
         log_base: Index::FIRST,
     };
     let mut incoming = Incoming::new(directory.clone(), files.number);
-    incoming.mend(begin, &files, 0).unwrap();
+    incoming.repair_partially(begin, &files, 0).unwrap();
     assert_eq!(files.disk.failures(), []);
     recheck(directory);
     assert_eq!(files.disk.failures(), []);

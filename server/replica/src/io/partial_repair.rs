@@ -15,7 +15,7 @@ pub enum PartialRepairScope {
     Everything,
 }
 
-/// A job for `jobs::Incoming::mend`. It runs in order with the parts of snapshots and the records of damage.
+/// A job for `jobs::Incoming::repair_partially`. It runs in order with the parts of snapshots and the records of damage.
 #[derive(Debug)]
 #[allow(missing_docs)]
 pub enum PartialRepairJob {

@@ -241,7 +241,7 @@ impl StateRepair {
     }
 
     /// Handles the result of a job of the partial repair. A complete one ends the damage, if the log continues its state.
-    pub(crate) fn mended(
+    pub(crate) fn partially_repaired(
         &mut self,
         shared: &SharedState,
         now: Time,

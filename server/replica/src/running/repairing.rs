@@ -33,9 +33,9 @@ impl RunningNode {
         self.shared.is_damaged
     }
 
-    pub(super) fn mended(&mut self, now: Time, result: PartialRepairResult, out: &mut Outbox) {
+    pub(super) fn partially_repaired(&mut self, now: Time, result: PartialRepairResult, out: &mut Outbox) {
         self.repair
-            .mended(&self.shared, now, result, self.receiving.is_busy(), out);
+            .partially_repaired(&self.shared, now, result, self.receiving.is_busy(), out);
     }
 
     /// Plans the cut of a damaged segment. Returns `false` if no cut can remove the damage.

@@ -297,7 +297,7 @@ impl Lacks {
             left.extend([DEADLINES, ATTACHED].map(|space| KeySpan::prefix(&[space])));
         }
         let left = KeySpan::joined(left);
-        base.mend(self.found, |hole| spans::within(&left, hole).collect());
+        base.fill_holes(self.found, |hole| spans::within(&left, hole).collect());
     }
 }
 

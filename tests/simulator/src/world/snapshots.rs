@@ -138,14 +138,14 @@ impl World {
                 });
                 (Worker::SnapshotIn, 0, job)
             }
-            Output::PartialRepair(job) => return self.mend(id, *job),
+            Output::PartialRepair(job) => return self.repair_partially(id, *job),
             Output::Install { install, store } => return self.begin_install(id, install, store),
             other => unreachable!("not about snapshots: {other:?}"),
         };
         self.assign_after(id, worker, wait_us, job);
     }
 
-    fn mend(&mut self, id: ProcessId, job: PartialRepairJob) {
+    fn repair_partially(&mut self, id: ProcessId, job: PartialRepairJob) {
         let (machine, sync_us) = (&self.machines[id.slot], self.scenario.plan.store.seal_us);
         let (Some(mut files), Some(process)) = (machine.files(id.life), &machine.process) else {
             return;
@@ -159,7 +159,7 @@ impl World {
         let reserve_bytes = process.node.settings().retention.reserve_bytes;
         let work = move || {
             let mut incoming = incoming.try_lock().expect("a worker runs one job at a time");
-            incoming.mend(job, &files, reserve_bytes)
+            incoming.repair_partially(job, &files, reserve_bytes)
         };
         let job = Job::new(sync_us / 4, work, move |world, input| {
             if matches!(&input, Some(Input::PartialRepairResult(result)) if matches!(**result, PartialRepairResult::Done { .. }))

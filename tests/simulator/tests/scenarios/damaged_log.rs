@@ -20,7 +20,7 @@ fn damage_is_repairable_only_in_applied_entries() {
             to: last,
             max_bytes: 1,
         };
-        let damage = LogDamage::new("a bad segment", through);
+        let damage = LogDamage::new("a bad segment".to_owned(), through);
         node.handle(now, Input::FetchDamaged { fetch, damage })
     };
     assert_eq!(report(last.next()), Handled::Unrepairable);

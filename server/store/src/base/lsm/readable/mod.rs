@@ -110,7 +110,7 @@ impl ReadableBase {
     }
 
     /// Adds the rows that other nodes had. `left` returns the parts of a hole that are still unknown.
-    pub(crate) fn mend(
+    pub(crate) fn fill_holes(
         &mut self,
         rows: BTreeMap<Bytes, Option<Bytes>>,
         left: impl Fn(&KeySpan) -> Vec<KeySpan>,

@@ -87,7 +87,7 @@ impl Tools {
 }
 
 fn patience() -> Deadline {
-    Deadline::seconds(variable("LIFE_PATIENCE").unwrap_or(60))
+    Deadline::seconds(variable("FAULT_PATIENCE").unwrap_or(60))
 }
 
 /// Like `wait_for` of the harness, with fewer looks.

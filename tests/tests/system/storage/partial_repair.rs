@@ -1,6 +1,6 @@
 //! The cluster returns without a command while each record is intact on some member.
 //!
-//! `MEND_ROUNDS` sets the number of rounds with flipped bytes, `MEND_SEED` the first one, and `MEND_MIB` the size of the data
+//! `REPAIR_ROUNDS` sets the number of rounds with flipped bytes, `REPAIR_SEED` the first one, and `REPAIR_MIB` the size of the data
 //! in the timed test.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -182,7 +182,7 @@ fn a_member_whose_unflushed_log_is_damaged_sends_the_records_that_only_it_has() 
 
 #[test]
 fn a_value_is_mended_in_place_and_blocks_in_bounded_memory() {
-    let (keys, mib) = (keys(0), size("MEND_MIB", 4));
+    let (keys, mib) = (keys(0), size("REPAIR_MIB", 4));
     let mut scene = Scene::stopped_after(false, |scene| {
         write(scene, &keys);
         let filler = "filler".repeat(50) + &incompressible(5 << 20)[4 << 20..][..LARGE_BYTES];
@@ -404,8 +404,8 @@ fn flipped_bytes_on_all_nodes_cost_only_records_that_are_intact_nowhere() {
     let directories = [0, 1, 2].map(|node| scene.cluster.data_directory(node));
     let intact = [0, 1, 2].map(|node| scene.cluster.directory().join(format!("intact{node}")));
     (0..3).for_each(|node| copy(&directories[node], &intact[node]));
-    let first = size("MEND_SEED", 0);
-    for round in first..first + size("MEND_ROUNDS", 2) {
+    let first = size("REPAIR_SEED", 0);
+    for round in first..first + size("REPAIR_ROUNDS", 2) {
         let mut random = fastrand::Rng::with_seed(round as u64);
         let doubtful = [0, 1, 2].map(|node| {
             copy(&intact[node], &directories[node]);
