@@ -118,7 +118,7 @@ impl Fault {
         let wholes = wholes.into_iter().chain([Copied, WipedInTurn].repeat(2));
         let all = of_files.chain(wholes.map(Fault::Directory));
         let allowed: Vec<_> = all.filter(|fault| is_allowed(*fault)).collect();
-        rng.choice(allowed).expect("a fault that fits FAULT_NAME")
+        rng.choice(allowed).expect("a fault that fits FILE_FAULT")
     }
 
     /// Returns whether the node can be left with a valid log that lacks entries. A majority of such nodes loses writes.

@@ -3,10 +3,10 @@
 //!
 //! | variable | default | meaning |
 //! |---|---|---|
-//! | `FAULT_ROUNDS` | 4 and 2 | number of rounds; the long test uses 300 and 100 |
-//! | `FAULT_SEED` | 0 | seed of the first round; each further one has the next |
-//! | `FAULT_NAME` | | text that the name of each round's first fault contains, such as `Log Cut` |
-//! | `FAULT_PATIENCE` | 60 | seconds after which a wait fails its round |
+//! | `FILE_FAULT_ROUNDS` | 4 and 2 | number of rounds; the long test uses 300 and 100 |
+//! | `FILE_FAULT_SEED` | 0 | seed of the first round; each further one has the next |
+//! | `FILE_FAULT` | | text that the name of each round's first fault contains, such as `Log Cut` |
+//! | `FILE_FAULT_PATIENCE` | 60 | seconds after which a wait fails its round |
 //!
 //! A round that fails prints its seed, its faults and the logs. The next one has a new cluster, and the end lists all
 //! kinds of failure. A seed repeats the faults, but not the timing or the earlier rounds of its cluster.
@@ -41,8 +41,8 @@ fn variable(name: &str) -> Option<u64> {
 }
 
 fn run(default_rounds: u64, draw: fn(&mut Rng) -> Round, play: fn(&mut Round, &mut Scene<'_>, &mut Rng)) {
-    let first = variable("FAULT_SEED").unwrap_or(0);
-    let rounds = variable("FAULT_ROUNDS").unwrap_or(default_rounds);
+    let first = variable("FILE_FAULT_SEED").unwrap_or(0);
+    let rounds = variable("FILE_FAULT_ROUNDS").unwrap_or(default_rounds);
     let tools = Tools::make();
     let mut kept: Option<Scene<'_>> = None;
     let mut failures: BTreeMap<String, Vec<String>> = BTreeMap::new();

@@ -40,7 +40,7 @@ impl fmt::Display for Round {
 fn is_wanted(fault: Fault) -> bool {
     fault
         .to_string()
-        .contains(&std::env::var("FAULT_NAME").unwrap_or_default())
+        .contains(&std::env::var("FILE_FAULT").unwrap_or_default())
 }
 
 /// Number of repairs or rejoins that a fault can cause.

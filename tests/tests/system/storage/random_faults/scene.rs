@@ -87,7 +87,7 @@ impl Tools {
 }
 
 fn patience() -> Deadline {
-    Deadline::seconds(variable("FAULT_PATIENCE").unwrap_or(60))
+    Deadline::seconds(variable("FILE_FAULT_PATIENCE").unwrap_or(60))
 }
 
 /// Like `wait_for` of the harness, with fewer looks.
