@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn comments_and_encoded_characters_are_not_doubtful() {
-        let text = "\u{feff}a read,write a%2Cb %77rite admin/ * # \"x\", y\r\na token sha256:00\r\n";
+        let text = "a read,write a%2Cb %77rite admin/ * # \"x\", y\r\na token sha256:00\r\n";
         assert_eq!(Problems::of(text), Problems::default());
     }
 

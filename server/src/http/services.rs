@@ -229,7 +229,12 @@ impl Services {
         let called = match login {
             Ok(login) => {
                 let path = request.uri().path();
-                if [authentication::WHOAMI, super::limits::PATH].contains(&path)
+                if [
+                    authentication::WHOAMI,
+                    super::limits::PATH,
+                    super::size_limits::PATH,
+                ]
+                .contains(&path)
                     || super::users::PATHS.contains(&path)
                 {
                     request.extensions_mut().insert(login.clone());

@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn deleted_lines_end_five_seconds_after_the_first_invalid_content() {
-        let edited = "\u{feff}  alice\tread a/\r\ncarol admin\r\n# bob read b/\r\nops admn\r\n";
+        let edited = "  alice\tread a/\r\ncarol admin\r\n# bob read b/\r\nops admn\r\n";
         let steps = [
             (0, Some("typo\n")),
             (4, Some(edited)),

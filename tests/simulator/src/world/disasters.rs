@@ -264,7 +264,7 @@ impl World {
         // An empty node without peers would take the place of the member, as it should.
         // So would any empty node in a cluster of an older version, whose calls do not tell its addresses.
         let version = self.machines[node].process.as_ref()?.node.info().cluster_version;
-        (slots.len() > 1 && version == Some(ClusterVersion::HIGHEST) && self.may_displace(node))
+        (slots.len() > 1 && version >= Some(ClusterVersion::LOWEST_SERVING) && self.may_displace(node))
             .then_some(())?;
         for slot in &slots {
             let for_us = if *slot == slots[0] {

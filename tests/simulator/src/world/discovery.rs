@@ -468,7 +468,7 @@ impl World {
         // Older versions lack some of the rules.
         let is_present = |machine: &Machine| {
             let version = machine.node().and_then(|node| node.info().cluster_version);
-            machine.votes() && version == Some(ClusterVersion::HIGHEST)
+            machine.votes() && version >= Some(ClusterVersion::LOWEST_SERVING)
         };
         let has_lost_writes =
             other.fence_cause() == Some(FenceCause::OtherHistory) && self.observer.has_chosen_id(other.slot);

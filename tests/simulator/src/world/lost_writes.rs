@@ -125,6 +125,10 @@ impl World {
         let nobody = Waiting::Operator(self.next_operation_id());
         for machine in &mut self.machines {
             machine.is_left_out = true;
+            machine
+                .process
+                .iter_mut()
+                .for_each(|process| process.conduct.allow_lost_writes());
             let pending = machine
                 .process
                 .iter_mut()

@@ -65,7 +65,8 @@ impl World {
     pub(super) fn may_risk(&self, risk: Risk<'_>) -> bool {
         let is_copy_in_use = self.machines.iter().any(Machine::runs_a_copy);
         // Older versions lack some of the rules by which nodes notice a copy.
-        let is_only_copy = |copy: &KeptCopy| !is_copy_in_use && copy.version == ClusterVersion::HIGHEST;
+        let is_only_copy =
+            |copy: &KeptCopy| !is_copy_in_use && copy.version >= ClusterVersion::LOWEST_SERVING;
         match risk {
             Risk::Loss(slots) => self.keeps_quorum(slots, None),
             Risk::Change(change) => {

@@ -255,7 +255,7 @@ fn an_archiver_of_an_old_release_is_told_to_upgrade() {
         after: None,
         known: None,
     });
-    let response = Cluster::ready(1).call(0, Request::Backup(BackupRequest::Archive(request)));
+    let response = ready(usual()).call(0, Request::Backup(BackupRequest::Archive(request)));
     let failure = response.outcome.unwrap_err();
     assert!(
         failure.code == ErrorCode::BadRequest && failure.message.contains("upgrade kvctl"),

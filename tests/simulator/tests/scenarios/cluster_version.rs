@@ -74,7 +74,7 @@ fn a_raise_names_each_old_or_absent_member_and_learner() {
     assert_eq!(versions(&mut cluster), [1, 1, 1, 1]);
     for _ in 0..2 {
         assert_eq!(code(&cluster.call(1, RAISE)), None);
-        assert_eq!(versions(&mut cluster), [7, 7, 7, 7]);
+        assert_eq!(versions(&mut cluster), [8, 8, 8, 8]);
     }
 }
 
@@ -83,9 +83,9 @@ fn an_old_build_is_admitted_only_after_its_upgrade() {
     let mut cluster = with_old_builds(&[3]);
     assert_refused(&mut cluster, 0, add(name(4)), "node4 can apply only version 1");
     cluster.set_old_builds(&[]);
-    assert_eq!(versions(&mut cluster), [7, 7, 7]);
+    assert_eq!(versions(&mut cluster), [8, 8, 8]);
     assert_eq!(code(&cluster.call(0, add(name(4)))), None);
-    assert_eq!(versions(&mut cluster), [7, 7, 7, 7]);
+    assert_eq!(versions(&mut cluster), [8, 8, 8, 8]);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use raftkv_protocol::RepairKind;
 use raftkv_raft::{Fetch, FetchPurpose, Index};
 use raftkv_replica::{Handled, Input};
 
-use super::steps::Cluster;
+use super::steps::{Cluster, Moves};
 
 #[test]
 fn damage_is_repairable_only_in_applied_entries() {

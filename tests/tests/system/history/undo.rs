@@ -373,3 +373,13 @@ fn history_compares_json_by_field_and_shortens_binary_values() {
         ["  @ binary, from byte 501", &removed, "  + x (501 bytes in all)"]
     );
 }
+
+#[test]
+fn an_undo_of_a_folder_names_the_flag_for_it() {
+    let cluster = start_nodes(1);
+    let printed = shell(&cluster, "kvctl set app/a 1 && kvctl undo app/");
+    assert!(
+        printed.code == Some(1) && printed.stderr.contains("use --prefix"),
+        "{printed:?}"
+    );
+}

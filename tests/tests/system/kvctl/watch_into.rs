@@ -294,3 +294,15 @@ fn once_writes_private_files_and_keeps_them_if_the_prefix_is_wrong() {
         "{refused:?}"
     );
 }
+
+#[test]
+fn a_watch_says_that_its_prefix_is_empty() {
+    let cluster = start_nodes(1);
+    let watch = watch(&cluster, "echo reloaded");
+    assert_eq!(watch.line(soon()), "reloaded");
+    let printed = watch.interrupt(soon());
+    assert!(
+        printed.stderr.contains("no key has the prefix app/"),
+        "{printed:?}"
+    );
+}

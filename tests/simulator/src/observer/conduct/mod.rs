@@ -63,6 +63,11 @@ impl Conduct {
         }
     }
 
+    /// Notes that committed writes may be lost from now on.
+    pub(crate) fn allow_lost_writes(&mut self) {
+        self.requests.forget_floors();
+    }
+
     /// Passes an input to the node. `committed` is the end of the committed log of its cluster, if that is known.
     pub(crate) fn handle(
         &mut self,

@@ -54,6 +54,11 @@ impl Requests {
         (write.encoded().len() + usize::from(is_transaction) * MAX_TXN_RANGE_BYTES) as u64
     }
 
+    /// Frees the pending reads from what was committed when they arrived, because a rollback may have undone it.
+    pub(super) fn forget_floors(&mut self) {
+        self.pending.values_mut().for_each(|pending| pending.floor = 0);
+    }
+
     pub(super) fn note(&mut self, now: Time, input: &Input, committed: Option<Floor>) {
         match input {
             Input::Request {

@@ -9,7 +9,7 @@ use std::pin::pin;
 
 use clap::{ArgGroup, Args};
 use raftkv_client::{
-    Applied, Client, Difference, KeySpan, Lifetime, Revision, Revisions, UndoAction, UndoPage,
+    Applied, Client, Difference, ErrorCode, KeySpan, Lifetime, Revision, Revisions, UndoAction, UndoPage,
 };
 use raftkv_protocol::shell_word;
 use serde_json::json;
@@ -119,8 +119,16 @@ impl Undo {
         if self.to.is_some() || self.compared.ago.is_some() {
             return Ok(Changes::Between(self.to, self.until));
         }
-        let last = client.last_change(self.compared.span()?.from, self.until.map(Revision));
-        Ok(Changes::Listed(last.await?.into()))
+        let key = self.compared.span()?.from;
+        let last = client.last_change(key.clone(), self.until.map(Revision)).await;
+        if key.ends_with(b"/")
+            && last
+                .as_ref()
+                .is_err_and(|error| error.code() == Some(ErrorCode::KeyNotFound))
+        {
+            eprintln!("kvctl: for a folder, use --prefix, together with --revision, --ago or --to");
+        }
+        Ok(Changes::Listed(last?.into()))
     }
 
     /// The command for the same keys with these changes and further flags.

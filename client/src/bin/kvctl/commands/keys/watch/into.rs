@@ -84,6 +84,12 @@ impl Run<'_> {
                 escaped(path)
             );
         }
+        if is_new && view.records().is_empty() {
+            eprintln!(
+                "kvctl: no key has the prefix {}, so the directory has no files",
+                escaped(self.prefix)
+            );
+        }
         if is_new {
             self.revision = view.revision();
         }
