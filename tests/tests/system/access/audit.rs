@@ -80,7 +80,7 @@ fn each_change_and_backup_has_one_line_without_secrets() {
         ("root", "delete user|eve"),
         ("root", "compact history|before revision 2"),
         ("root", "set limit|prefix p|5 calls per second, for 1 ms"),
-        ("root", "raise cluster version|7"),
+        ("root", "raise cluster version|8"),
         ("root", "begin backup"),
         ("root", "begin backup"),
         ("root", "disable authentication"),

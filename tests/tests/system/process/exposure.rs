@@ -278,7 +278,7 @@ fn a_node_without_tls_starts_only_in_a_trusted_network_and_accepts_tokens_there(
     let remarks = kvctl("status").stderr;
     let (age, others) = remarks.split_once('\n').expect("two lines");
     assert!(age.starts_with("history reaches back "), "{remarks}");
-    assert_eq!(others, "cluster version 7 of 7\n");
+    assert_eq!(others, "cluster version 8 of 8\n");
 
     // Users do not keep a stranger from acting as a node.
     node.stop();

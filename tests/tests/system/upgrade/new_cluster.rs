@@ -14,20 +14,20 @@ fn a_new_cluster_shows_the_highest_version_also_after_a_crash() {
         let status = get(&cluster.url(node, "/status")).body;
         let metrics = cluster.node(node).metrics();
         for name in ["cluster_version", "highest_cluster_version"] {
-            assert_eq!(status[name], 7, "{status}");
-            assert!(metrics.contains(&format!("\nraftkv_{name} 7\n")), "{metrics}");
+            assert_eq!(status[name], 8, "{status}");
+            assert!(metrics.contains(&format!("\nraftkv_{name} 8\n")), "{metrics}");
         }
     }
     let kvctl = cluster.kvctl();
     assert_eq!(
         ok(kvctl.run(&["cluster-version"])),
-        "cluster version 7 of 7\nn1  can apply up to 7\nn2  can apply up to 7\nn3  can apply up to 7\n"
+        "cluster version 8 of 8\nn1  can apply up to 8\nn2  can apply up to 8\nn3  can apply up to 8\n"
     );
     let status = kvctl.run(&["status"]);
-    assert!(status.stderr.contains("cluster version 7 of 7"), "{status:?}");
+    assert!(status.stderr.contains("cluster version 8 of 8"), "{status:?}");
     assert_eq!(
         ok(kvctl.run(&["cluster-version", "raise"])),
-        "cluster version 7\n"
+        "cluster version 8\n"
     );
 }
 
@@ -39,7 +39,7 @@ fn a_member_is_asked_at_the_endpoint_if_its_listed_address_is_unreachable() {
     let kvctl = cluster.kvctl();
     assert_eq!(
         ok(kvctl.run(&["cluster-version"])),
-        "cluster version 7 of 7\nn1  can apply up to 7\n"
+        "cluster version 8 of 8\nn1  can apply up to 8\n"
     );
     let scrub = ok(kvctl.run(&["scrub", "status"]));
     assert!(

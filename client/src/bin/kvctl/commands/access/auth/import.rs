@@ -87,7 +87,7 @@ impl ImportAccess {
 
 /// Describes the probable mistakes in a file, whose content is `import`.
 fn doubts(bytes: &[u8], import: &AuthImport) -> Vec<String> {
-    let lines = doubtful_lines(&String::from_utf8_lossy(bytes)).into_iter();
+    let lines = doubtful_lines(&raftkv_tls::text::decode(bytes).unwrap_or_default()).into_iter();
     let lines = lines.map(|(line, doubt)| format!("line {line} {doubt}"));
     let granted = import.roles.iter().flat_map(|role| &role.permissions);
     let permissions = granted.chain(import.public.iter().flatten());
