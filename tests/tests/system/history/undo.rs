@@ -377,7 +377,8 @@ fn history_compares_json_by_field_and_shortens_binary_values() {
 #[test]
 fn an_undo_of_a_folder_names_the_flag_for_it() {
     let cluster = start_nodes(1);
-    let printed = shell(&cluster, "kvctl set app/a 1 && kvctl undo app/");
+    ok(shell(&cluster, "kvctl set app/a 1"));
+    let printed = shell(&cluster, "kvctl undo app/");
     assert!(
         printed.code == Some(1) && printed.stderr.contains("use --prefix"),
         "{printed:?}"
