@@ -11,7 +11,6 @@ a_backup_file() {
     follow 'Test a backup'
     prints wrong kvctl get app/colour
     follow 'Restore a backup'
-    page=docs/operations/disasters.md
     follow 'A new archive' 1
     eventually follow 'A new archive' 2
 }
@@ -21,10 +20,10 @@ a_restore_from_the_archive() {
     ssh root@node1 'rm -r /var/lib/raftkv.*'
     page=docs/operations/restore.md
     follow 'Extract a backup from the archive'
+    follow 'Choose an earlier state'
     follow 'Test a backup'
     succeeds kvctl set app/colour wrong
     follow 'Restore a backup'
-    page=docs/operations/disasters.md
     follow 'A new archive' 1
     eventually follow 'A new archive' 2
 }

@@ -2,7 +2,7 @@
 # Lost nodes, keys and secrets, and expired certificates. Sourced by tests/manual/run.
 stories[losses]='lost_nodes lost_keys'
 stories[secrets]='renewal expired_certificates lost_and_leaked_secrets'
-pages+=(docs/operations/disasters.md)
+pages+=(docs/operations/emergencies.md)
 
 renewal() {
     cp certificates/node3.pem former.pem
@@ -12,7 +12,7 @@ renewal() {
 }
 
 lost_nodes() {
-    page=docs/operations/disasters.md
+    page=docs/operations/emergencies.md
     lose_disks node3
     follow 'One node or disk is lost'
     prints blue kvctl --endpoints node3:7001 get --consistency stale app/colour
@@ -23,6 +23,7 @@ lost_nodes() {
     lose_disks node1 node2 node3
     emptied_nodes_stay_closed
     lose_disks node1 node2 node3
+    page=docs/operations/restore.md
     follow 'All nodes are lost' 1
     follow 'All nodes are lost' 2
     follow 'A new archive' 1
@@ -32,9 +33,11 @@ lost_nodes() {
     succeeds kvctl set app/colour green
     eventually prints green kvctl --endpoints node1:7001 get --consistency stale app/colour
     lose_disks node2 node3
+    page=docs/operations/emergencies.md
     follow 'The majority is lost'
     prints green kvctl --token-file app.token get app/colour
     ssh root@node1 'rm -r /var/lib/raftkv.*'
+    page=docs/operations/restore.md
     follow 'A new archive' 1
     eventually follow 'A new archive' 2
 }
@@ -54,6 +57,7 @@ archive_has() {
 
 lost_keys() {
     local section='Keys were deleted or overwritten' revision
+    page=docs/operations/emergencies.md
     succeeds kvctl delete --prefix app/
     follow "$section" 1
     [[ $output =~ revision\ ([0-9]+) ]] && revision=${BASH_REMATCH[1]}
@@ -69,7 +73,7 @@ lost_keys() {
 }
 
 lost_and_leaked_secrets() {
-    page=docs/operations/disasters.md
+    page=docs/operations/emergencies.md
     follow 'Nobody can log in' <<<'another password'
     KVCTL_PASSWORD='another password' eventually prints '*root*' kvctl --user root whoami
 
@@ -90,7 +94,7 @@ lost_and_leaked_secrets() {
 
 expired_certificates() {
     local name
-    page=docs/operations/disasters.md
+    page=docs/operations/emergencies.md
     for name in node1 node2 node3; do
         # These machines have no /etc/ssl.
         openssl req -new -config /dev/null -key "certificates/$name.key" -subj "/CN=$name" -addext "subjectAltName=DNS:$name" \

@@ -1,12 +1,11 @@
 # shellcheck shell=bash disable=SC2034,SC2154,SC2029
 # Nodes that are fenced by a rollback and by a recovery. Sourced by tests/manual/run.
 stories[fencing]='a_rolled_back_majority a_mistaken_recovery'
-pages+=(docs/operations/fencing.md)
 
 # node2 and node3 return to a time before a write, so that only node1 has it.
 a_rolled_back_majority() {
     local node
-    page=docs/operations/fencing.md
+    page=docs/operations/emergencies.md
     for node in node2 node3; do
         ssh "root@$node" 'systemctl stop raftkv && cp -a /var/lib/raftkv /var/lib/yesterday && systemctl start raftkv'
     done
@@ -18,7 +17,7 @@ a_rolled_back_majority() {
     done
     eventually prints blue kvctl get app/colour
     ssh root@node1 systemctl start --no-block raftkv
-    eventually follow 'Find out why a node is fenced' 1
+    eventually follow 'A node is fenced' 1
 
     follow 'Read the data of a fenced node'
     grep -q '"value":"today"' fenced.jsonl || fail "the export lacks the lost write: $(cat fenced.jsonl)"

@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2034,SC2154,SC2029
 # Self-repair, and the salvage of a cluster whose logs are all damaged. Sourced by tests/manual/run.
 stories[repair]='self_repair a_salvage repair_turned_off'
-pages+=(docs/operations/repair.md docs/operations/salvage.md)
+pages+=(docs/operations/repair.md)
 
 self_repair() {
     page=docs/operations/repair.md
@@ -25,7 +25,7 @@ damage_log() {
 # Each node loses another write, so only the three directories together have all keys.
 a_salvage() {
     local node
-    page=docs/operations/salvage.md
+    page=docs/operations/emergencies.md
     for node in node1 node2 node3 last; do succeeds kvctl set "app/$node" "value-of-$node"; done
     for node in node1 node2 node3; do
         eventually prints value-of-last kvctl --endpoints "$node:7001" get --consistency stale app/last
@@ -36,7 +36,7 @@ a_salvage() {
     done
     refuses raftlog ssh root@node1 runuser -u raftkv -- raftkv recover --data-dir /var/lib/raftkv --new-cluster
 
-    follow 'Run a salvage'
+    follow 'Every copy is damaged'
     for node in node1 node2 node3; do prints "value-of-$node" kvctl --token-file app.token get "app/$node"; done
     succeeds ssh root@node1 'cd /var/lib/raftkv/damaged-* && ls summary.txt lost.txt doubtful.jsonl'
 }
