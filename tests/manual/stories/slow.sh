@@ -22,14 +22,6 @@ a_slow_cluster() {
     page=docs/operations/slow-cluster.md
     eventually follow 'The members'
 
-    local as_app=(curl -sS --cacert certificates/ca.pem -H "Authorization: Bearer $(<app.token)")
-    start client "${as_app[@]}" --rate 50/s 'https://node1:8080/v1/kv?prefix=app/[1-9999]'
-    eventually follow 'A heavy client' 1
-    follow 'A heavy client' 2
-    eventually prints '*overloaded*' "${as_app[@]}" 'https://node1:8080/get?key=app/colour'
-    stop client
-    follow 'A heavy client' 3
-
     slow_disks node1 node2
     eventually slow_write disk_ms 10
     follow 'The slow log'
