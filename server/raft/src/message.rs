@@ -1,4 +1,8 @@
 //! Messages between nodes. Sender, receiver and term are in the envelope.
+//!
+//! Any message can be late by many terms, or arrive twice. So each answer repeats something that only its own question had: the
+//! term, the replication session, the round, or the id of the request (R93). The term alone is not enough for a read, because a
+//! node answers a question of an earlier term with its present one.
 
 use crate::{Entry, EntryId, Index, NodeId, Term};
 

@@ -13,7 +13,7 @@ a_role_for_each_team() {
     KVCTL_PASSWORD='a later password' prints '*pay-ci*' kvctl --user pay-ci whoami
     refuses 'may not' kvctl --token-file shop-ci.token get pay/pool/min
     refuses 'may not' kvctl --token-file pay-app.token set pay/pool/min 0
-    prints '*pay/*1000*shop/*1000*' kvctl limit list
+    prints '*pay/*1000*shop/*1000*pay/*size 100.0 MiB*shop/*size 100.0 MiB*' kvctl limit list
 }
 
 plan_and_apply() {

@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034,SC2154
-# Rate limits and quotas. Sourced by tests/manual/run.
+# Rate limits, size limits and quotas. Sourced by tests/manual/run.
 stories[overload]='a_limited_client'
 pages+=(docs/operations/overload.md)
 
@@ -12,6 +12,7 @@ a_limited_client() {
         'https://node1:8080/v1/kv?prefix=app/[1-9999]'
     eventually follow 'Find the heaviest clients' 1
     follow 'Limit a client'
+    follow 'Limit the size of a prefix'
 
     for _ in 1 2; do succeeds kvctl --token-file app.token lease grant 1h; done
     follow 'Block a client' 1

@@ -3,6 +3,10 @@
 //! Its changes do not continue the archived ones. An archiver cannot read encrypted segments, so it compares times. The
 //! other history has made the last archived revision after the archive had it. If an operator has put the newer
 //! directories back, it has made the next revision while the archive saw none.
+//!
+//! That is no proof. The archiver can miss the other history if clocks were changed, if no reachable node still has the history
+//! of the last archived revision, or if the newer directories come back within 5 s or end exactly at that revision. A wrong clock
+//! in an idle cluster can cause a false warning, with a gap.
 
 use raftkv_protocol::Revision;
 use raftkv_protocol::archive::{ChangeCursor, ChangePage, ChangesRequest, Digests};

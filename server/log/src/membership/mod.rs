@@ -36,6 +36,8 @@ const VERSION_2: u8 = 2;
 const VERSION_3: u8 = 3;
 
 /// Maximum number of removed identities to remember; beyond it the oldest are forgotten.
+///
+/// Each change of the members carries them, and a node keeps the changes of its log in memory.
 const MAX_REMOVED: usize = 1024;
 
 /// Members of the cluster. The fields, in this order, are version 2 of the format after its first two bytes.

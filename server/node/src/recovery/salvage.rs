@@ -36,6 +36,9 @@
 //! # Limits
 //! History, sessions and idempotency keys are always given up. Memory holds a block of each table, the keys that
 //! the log writes, and a hash for each lost value.
+//!
+//! A lost data block of a table (4 KiB) costs its keys and about 1 % of the older keys in its range, and a lost block of pointers
+//! to large values about 100 keys. A lost table costs all keys in its possible range that no newer table has.
 
 use std::path::Path;
 

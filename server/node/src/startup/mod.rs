@@ -23,6 +23,9 @@
 //! directory.rs      the interface to a directory, and the real one
 //! simulated.rs      the one in memory
 //! ```
+//!
+//! The survey does not open the LSM engine, because that deletes the files which its list does not name. An admission proves that
+//! a majority can append, but not that it has an intact state, so an admitted node only moves its files into a folder.
 
 mod decide;
 mod directory;

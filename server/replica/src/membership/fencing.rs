@@ -1,7 +1,7 @@
 //! When does a node take itself out of service?
 //!
 //! **A cluster that has a quorum keeps serving. A node that is in doubt takes only itself out. The one exception is a
-//! recovery, with which an operator declares the old cluster dead.** docs/operations/fencing.md has these rules for operators.
+//! recovery, with which an operator declares the old cluster dead.** docs/operations/emergencies.md says what an operator does about them.
 //!
 //! | rule | code |
 //! |---|---|

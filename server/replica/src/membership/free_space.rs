@@ -2,6 +2,10 @@
 //!
 //! A leader accepts puts only while a quorum answers, follows the log and has free space. A member that has stopped storing puts also
 //! misses the deletes behind them in the log, so it gets a snapshot instead.
+//!
+//! Deletes still commit on low disks. When the last put was accepted, a quorum had free space, with most of the reserve left for the
+//! puts that overtake the next report. So that quorum holds the whole log, and stores all other entries down to the floor. An append
+//! that is cut for lack of space equals a lost message, so it cannot affect safety.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

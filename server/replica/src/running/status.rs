@@ -3,6 +3,10 @@
 //! A ready node serves, knows a leader, and has applied what that leader had committed at the first contact. A
 //! committed configuration counts its vote, unless it is meant to be a learner (R103). It neither lags for long nor waits
 //! for disk space, and its gate is open. A ready node can still report problems.
+//!
+//! Operators and Kubernetes stop the next node as soon as this one is ready. Suppose that C has lost its disk, and has caught up as
+//! a learner. No quorum counts it yet, and the joint configuration of its promotion still needs a majority of the old voters. If B
+//! lost its disk then, only A would remain, and no entry could be committed again.
 
 use std::time::Duration;
 

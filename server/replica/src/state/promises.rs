@@ -13,6 +13,9 @@
 //! A restarted leader *prolongs* the leases whose promises it may have forgotten. Such a lease gets no promise before its
 //! client has renewed it in the log, so the next restart need not prolong it again (R146). The mark in the state is a record
 //! of the wall-clock time, one microsecond after the renewal. `docs/internals/rules.md` has the arguments.
+//!
+//! While the leader changes, renewals wait for the disks. If the disk of a needed voter stalls during those few round trips,
+//! no lease is renewed until that disk returns.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! What a damaged state lacks, and which rows of other nodes may take its place (R123).
+//!
+//! A flushed state holds only committed entries (R45), so the states of all members lie on one sequence. The sender says in which
+//! ranges its answer is complete, so a row that it lacks too is not taken for a deleted one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

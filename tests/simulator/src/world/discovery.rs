@@ -1,5 +1,5 @@
 //! Checks of who may take part: when a cluster may be founded (I42), what a copy of a directory may do (I43), and when a node
-//! may or must take itself out (I52). They follow docs/operations/fencing.md.
+//! may or must take itself out (I52). They follow docs/operations/emergencies.md.
 //!
 //! Some promises there end when a copy has taken a further step, such as a change of the members. The run then continues
 //! with those that remain (`lost_writes.rs`).
@@ -25,7 +25,7 @@ use crate::trace::Traced;
 /// Time for which a call certainly holds up a founder.
 const CALL_COUNTS: Duration = Duration::from_secs(4);
 
-/// Time for which a late message can pass for the answer of a former member that it is empty (docs/operations/fencing.md).
+/// Time for which a late message can pass for the answer of a former member that it is empty (docs/operations/emergencies.md).
 const LATE_ANSWER_COUNTS: Duration = Duration::from_secs(5);
 
 /// Time until an operator looks at a new cluster that does not begin.
@@ -286,7 +286,7 @@ impl World {
             FenceCause::OtherHistory => self.observer.of(id.slot).is_fork(),
         };
         let is_watched = self.script.is_none();
-        // The entry of its move was lost with the leader (docs/operations/members.md).
+        // The entry of its move was lost with the leader, so it can be fenced as outdated, and an operator replaces it.
         let lacks_its_move = || self.observer.of(id.slot).has_lost_configuration(id.slot);
         let is_moving = machine.is_moving && is_watched && !self.may_lose_writes();
         if is_moving && lacks_its_move() && fence.cause == FenceCause::Outdated {

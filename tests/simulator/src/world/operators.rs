@@ -68,7 +68,7 @@ pub(super) struct Operators {
     asked: BTreeMap<OperationId, AskedChange>,
     pub(super) member_table_calls: BTreeMap<OperationId, MemberTableRequestSent>,
     pub(super) operations: u64,
-    /// Whether two members have moved at once. They find each other only through a third (docs/operations/members.md).
+    /// Whether two members have moved at once. They find each other only through a leader.
     pub(super) has_swapped: bool,
 }
 

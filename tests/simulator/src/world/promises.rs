@@ -9,9 +9,9 @@
 //! | a state is unreadable; a node is put in quarantine | the other of these two has not happened | repair.md |
 //! | a node moves | it knows where all members are, no other node moves, and another member knows it, unless it votes alone | members.md |
 //! | two nodes exchange their addresses | each may move, and is in a quorum without the other; no state is damaged | members.md |
-//! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | fencing.md |
+//! | a node is rolled back | it is the only copy in use, and the others have all that it has promised | emergencies.md |
 //! | a copy or a former machine runs | it is the only copy in use, and the others have stored the last change | members.md |
-//! | a directory is recovered | it is intact | disasters.md |
+//! | a directory is recovered | it is intact | emergencies.md |
 //!
 //! Any number of disks may also be lost at once (`Disaster::LoseDisks`). That can cost the quorum, but never safety.
 //!

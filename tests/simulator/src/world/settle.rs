@@ -23,7 +23,7 @@ const LONGEST_KEY_TTL_MS: u64 = 5_000;
 /// Time until a node that returned under another address participates, with a margin. A link can repeat a message of its former
 /// process for 10 s. The members then wait for 5 s of silence, and the node for another 5 s.
 pub(super) const MOVED_US: Micros = 22_000_000;
-/// Time after which a snapshot that did not fit is first tried again (docs/operations/full-disk.md).
+/// Time after which a snapshot that did not fit is first tried again (docs/operations/repair.md).
 const SNAPSHOT_AGAIN_US: Micros = 30_000_000;
 /// Interval between checks whether the cluster has come to rest.
 const LOOK_EVERY_US: Micros = 100_000;

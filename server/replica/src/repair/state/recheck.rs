@@ -1,4 +1,8 @@
 //! Schedule for the verification of a state that has failed, while no other one can take its place (R100).
+//!
+//! Network storage returns `EIO` during an outage, often to all members at once, and an operator can put a file back. A final verdict
+//! would then end a cluster whose files are intact. Resuming is as safe as a restart after a crash: the node has applied nothing
+//! meanwhile, has kept its log and its vote (R82), and its files hold the state of one flush (R45).
 
 use raftkv_raft::Time;
 use raftkv_raft::simulation::planted;

@@ -14,6 +14,13 @@
 //! other process. An answer that names its incarnation proves that it is a *known copy*; announcements prove nothing,
 //! because they can be late. A known copy stays suspended, and tells the members. They remember its address, so that a
 //! restart of the copy does not help it.
+//!
+//! A configuration with a new address is proposed only when the process there votes, so a process that has promised nothing can
+//! return. Configurations are ordered by term first, because an uncommitted one can have any index.
+//!
+//! Nodes that move at the same time without new `--peers` find each other only through a leader. So each must be able to form a
+//! quorum with the members that have stayed, and none may need a repair. If the only voter moves while a forced promotion waits
+//! for its learner, each can wait for the other until the voter starts at its former address again.
 
 use std::collections::BTreeSet;
 
