@@ -80,9 +80,11 @@ tls_settings() {
     page=docs/operations/tls.md
     follow 'Find out why a connection is refused'
     follow 'Use your own CA'
-    succeeds curl -sS --tls-max 1.2 --cacert certificates/ca.pem https://node1:8080/healthz
+    all_ready
+    succeeds curl -sS --tls-max 1.2 --cacert certificates/ca.pem https://node3:8080/healthz
     follow 'Require TLS 1.3'
-    succeeds curl -sS --cacert certificates/ca.pem https://node1:8080/healthz
+    all_ready
+    succeeds curl -sS --cacert certificates/ca.pem https://node3:8080/healthz
 }
 
 # The cluster first runs without TLS, and then gets a new authority.

@@ -10,6 +10,12 @@ a_backup_file() {
     page=docs/operations/restore.md
     follow 'Test a backup'
     prints wrong kvctl get app/colour
+
+    # A file that was cut off leaves the cluster running.
+    mv backup.raftkv whole.raftkv && head -c -1 whole.raftkv >backup.raftkv
+    follow 'Restore a backup' 1
+    prints wrong kvctl get app/colour
+    mv whole.raftkv backup.raftkv
     follow 'Restore a backup'
     follow 'A new archive' 1
     eventually follow 'A new archive' 2

@@ -20,7 +20,7 @@ a_rolled_back_majority() {
     eventually follow 'A node is fenced' 1
 
     follow 'Read the data of a fenced node'
-    grep -q '"value":"today"' fenced.jsonl || fail "the export lacks the lost write: $(cat fenced.jsonl)"
+    grep -q '"value":"today"' copy.jsonl || fail "the export lacks the lost write: $(cat copy.jsonl)"
     follow 'Return a fenced node to its cluster'
     prints blue kvctl --endpoints node1:7001 get --consistency stale app/colour
     ssh root@node1 'rm -r /var/lib/raftkv.*'

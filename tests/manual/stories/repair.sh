@@ -44,4 +44,5 @@ a_salvage() {
 repair_turned_off() {
     page=docs/operations/repair.md
     follow 'Turn self-repair off'
+    all_ready
 }

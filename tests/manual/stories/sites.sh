@@ -12,7 +12,9 @@ a_second_site() {
     follow 'Switch to the second site' 1
     eventually prints '*node5 leader*' kvctl status
     follow 'Switch to the second site' 2
-    follow 'Test the recovery'
+    follow 'Test the recovery' 1
+    page=docs/operations/emergencies.md follow 'Read the data of a fenced node' 2
+    follow 'Test the recovery' 2
     all_ready
     lose_disks node4
     ssh root@node4 systemctl start --no-block raftkv
@@ -30,6 +32,9 @@ a_second_site() {
 
     for node in node1 node2 node3; do ssh "root@$node" systemctl start --no-block raftkv; done
     eventually follow 'Bring the first site back' 1
+    page=docs/operations/emergencies.md follow 'Read the data of a fenced node' 1
+    page=docs/operations/emergencies.md follow 'Read the data of a fenced node' 2
+    grep -q '"value":"last"' copy.jsonl || fail "the export lacks the last write: $(cat copy.jsonl)"
     follow 'Bring the first site back' 2
     prints yes kvctl --endpoints node1:7001 get recovered
 }
