@@ -80,9 +80,9 @@ check "it has archived the last change" prints archived inside kvctl archive log
 run rm -r /etc/default/raftkv-archive /var/lib/raftkv-archive
 check "a backup succeeds" run kvctl backup /srv/monday.backup
 run rm /etc/default/raftkv
-restore="$(sed -n '/^## All nodes are lost/,/^##/s/^ssh root@node1 //p' "$repository/docs/operations/restore.md")"
+restore="$(sed -n '/^## Restore a backup/,/^##/{s/ &&$//; s/^ *ssh root@node1 //p}' "$repository/docs/operations/restore.md")"
 run sh -ec 'systemctl stop raftkv; mv /var/lib/raftkv /var/lib/raftkv.old'
-check "the restore works as the manual prints it" run sh -ec "cd /srv; ${restore/latest.raftkv/monday.backup}"
+check "the restore works as the manual prints it" run sh -ec "cd /srv; $restore <monday.backup"
 run systemctl start raftkv
 run rm -r /var/lib/raftkv.old
 check "the service uses the restored backup" reads first

@@ -14,7 +14,7 @@ use super::view::chain_of;
 /// The invariants that do not rely on a single log.
 pub(super) const STILL_CHECKED: [&str; 8] = ["I16", "I37", "I43", "I52", "I60", "I61", "I68", "panic"];
 
-/// Log time of the writes that a snapshot may replace unnoticed (docs/operations/emergencies.md).
+/// Log time of the writes that a snapshot may replace unnoticed (docs/internals/rules.md).
 const FIRST_MOMENTS_US: u64 = 1_000_000;
 
 /// An entry, as the end of a history.

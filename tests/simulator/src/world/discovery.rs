@@ -25,7 +25,7 @@ use crate::trace::Traced;
 /// Time for which a call certainly holds up a founder.
 const CALL_COUNTS: Duration = Duration::from_secs(4);
 
-/// Time for which a late message can pass for the answer of a former member that it is empty (docs/operations/emergencies.md).
+/// Time for which a late message can pass for the answer of a former member that it is empty (docs/internals/rules.md).
 const LATE_ANSWER_COUNTS: Duration = Duration::from_secs(5);
 
 /// Time until an operator looks at a new cluster that does not begin.

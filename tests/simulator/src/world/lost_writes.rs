@@ -2,7 +2,7 @@
 //!
 //! No model can say any more what clients should see, so clients and operators stop, and each leader gets plain writes
 //! instead. The faults of processes, links and clocks go on. At the end all machines are healed, and the promises that
-//! docs/operations/emergencies.md still makes must hold:
+//! remain within the limits of docs/internals/rules.md must hold:
 //!
 //! - A node keeps the entries that it knows to be committed, and is fenced only for a cause. `observer/branches.rs` checks
 //!   that all the time.
@@ -173,7 +173,7 @@ impl World {
     }
 
     /// A copy that has heard no leader since its start must raise its term to the time of day. Any other election can repeat a
-    /// term, and then nothing is promised (docs/operations/emergencies.md).
+    /// term, and then nothing is promised (docs/internals/rules.md).
     fn judge_repeated_term(&mut self, slot: usize, term: Term) {
         let machine = &self.machines[slot];
         let is_first_election = machine.process.as_ref().is_some_and(|process| {
