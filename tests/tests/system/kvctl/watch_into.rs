@@ -260,6 +260,20 @@ fn no_key_leaves_the_directory_or_replaces_another_file() {
 }
 
 #[test]
+fn a_lock_that_is_named_after_a_key_leaves_its_file_alone() {
+    let cluster = start_nodes(1);
+    let into = directory(&cluster);
+    change(&cluster, "put app/db 1");
+    let holder = ["lock", "app/db", "--", "sh", "-c", "echo held; exec sleep 600"];
+    let holder = cluster.kvctl().start(&holder);
+    assert_eq!(holder.line(soon()), "held");
+    ok(cluster.kvctl().run(&["set", "app/hosts/a", "2", "--ttl", "1h"]));
+    assert_eq!(ok(once(&cluster, &["-p", "app/"])), "");
+    assert_eq!([read(into.join("db")), read(into.join("hosts/a"))], ["1", "2"]);
+    holder.interrupt(soon());
+}
+
+#[test]
 fn once_writes_private_files_and_keeps_them_if_the_prefix_is_wrong() {
     let cluster = start_nodes(1);
     let into = directory(&cluster);
@@ -267,7 +281,7 @@ fn once_writes_private_files_and_keeps_them_if_the_prefix_is_wrong() {
     let modes =
         || ["..data", "db", "db/password"].map(|path| into.join(path).metadata().expect(path).mode() & 0o777);
     assert_eq!(ok(once(&cluster, &["-p", "app/"])), "");
-    assert_eq!(modes(), [0o700, 0o700, 0o600]);
+    assert_eq!(modes(), [0o700, 0o700, 0o400]);
     ok(once(&cluster, &["-p", "app/", "--mode", "660"]));
     assert_eq!(modes(), [0o750, 0o750, 0o660]);
     assert_eq!(

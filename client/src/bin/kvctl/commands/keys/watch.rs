@@ -64,7 +64,7 @@ pub(crate) struct Watch {
     /// Write the directory once, and exit. Fails if the prefix is empty (code 1) or a key was left out (code 4)
     #[arg(long, requires = "into", conflicts_with_all = ["key", "from_revision", "snapshot"])]
     pub(crate) once: bool,
-    /// Permissions of the files in the directory, such as 640. Default: 600
+    /// Permissions of the files in the directory, such as 640. Default: 400
     #[arg(long, requires = "into", conflicts_with_all = ["key", "from_revision", "snapshot"], value_parser = parse_mode)]
     pub(crate) mode: Option<u32>,
     /// Command to run for each change, with its arguments

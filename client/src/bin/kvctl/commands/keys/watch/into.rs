@@ -10,6 +10,7 @@ use raftkv_client::{Mirror, MirrorView, Revision};
 use tokio::time::sleep;
 
 use super::directory::Directory;
+use super::layout::without_locks;
 use super::{Watch, handler};
 use crate::connection::Options;
 use crate::outcome::{CommandError, Outcome};
@@ -18,8 +19,8 @@ use crate::output::file_names;
 use crate::running::signals::Signals;
 use crate::running::{self, Running};
 
-/// The values may be secrets.
-const DEFAULT_MODE: u32 = 0o600;
+/// The values may be secrets. An edit of a file would stay in the following states, which link to it.
+const DEFAULT_MODE: u32 = 0o400;
 
 /// The pause before a failed command is repeated doubles from the first to the longest one.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
@@ -73,7 +74,7 @@ impl Run<'_> {
     /// Writes a state, and reports the keys that are newly left out. Returns whether the files have changed.
     fn publish(&mut self, view: &MirrorView) -> Result<bool, CommandError> {
         let reported = self.directory.left_out();
-        let records = view.records().iter();
+        let records = without_locks(view.records());
         let values = records.map(|(key, record)| (key.slice(self.prefix.len()..), record.value.clone()));
         let published = self.directory.publish(values, view.revision());
         let is_new = published.map_err(unwritable(self.path))?;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use raftkv_client::Record;
 
 use crate::output::file_names::{names, obstacle};
 
@@ -42,6 +43,15 @@ impl Layout {
             self.left_out.insert(path, reason);
         }
     }
+}
+
+/// The records without the leased keys below a permanent one. A lock that is named after a key has such keys, which would
+/// turn the file of that key into a folder for as long as the lock is held.
+pub(super) fn without_locks(records: &BTreeMap<Bytes, Record>) -> impl Iterator<Item = (&Bytes, &Record)> {
+    let is_permanent = |key: &[u8]| records.get(key).is_some_and(|record| record.lease.is_none());
+    records
+        .iter()
+        .filter(move |(key, record)| record.lease.is_none() || !folders_of(key).any(is_permanent))
 }
 
 /// The name that a path has directly in the directory.
