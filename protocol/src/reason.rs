@@ -129,17 +129,17 @@ impl Reason {
         Failure::new(ErrorCode::Overloaded, message)
     }
 
-    /// The failure for [`Reason::SizeLimit`], for a write that would add `growth` bytes to a prefix of this size.
+    /// The failure for [`Reason::SizeLimit`]. It names no size, because the writer may have no right to read the prefix.
     #[must_use]
-    pub fn size_limit(limit: &SizeLimit, bytes: u64, growth: u64) -> Failure {
+    pub fn size_limit(limit: &SizeLimit) -> Failure {
         let (start, prefix, max) = (
             Reason::SizeLimit.text(),
             limit.prefix.escape_ascii(),
             limit.max_bytes,
         );
         let message = format!(
-            "{start} \"{prefix}\" is {max} bytes; it has {bytes}, and this write would add {growth}, so nothing was \
-             changed. Delete keys there, or have an administrator raise the limit"
+            "{start} \"{prefix}\" is {max} bytes, and this write does not fit, so nothing was changed. \
+             Delete keys there, or have an administrator raise the limit"
         );
         Failure::new(ErrorCode::NoSpace, message)
     }

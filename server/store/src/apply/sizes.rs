@@ -108,10 +108,9 @@ impl Store {
             let Ok(growth @ 1..) = u64::try_from(*growth) else {
                 continue;
             };
-            let bytes = self.sizes[&limit.prefix];
-            if bytes + growth > limit.max_bytes {
+            if self.sizes[&limit.prefix] + growth > limit.max_bytes {
                 mark("write refused by a size limit");
-                return Err(Reason::size_limit(limit, bytes, growth));
+                return Err(Reason::size_limit(limit));
             }
         }
         self.resize(growth);

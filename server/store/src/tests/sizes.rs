@@ -88,7 +88,7 @@ fn a_write_may_reach_each_limit_and_exceed_none() {
     assert_eq!(refusal(&mut a, &sized("a/b/1", 30)), None);
     let inner = refusal(&mut a, &sized("a/b/1", 31)).unwrap();
     assert!(
-        inner.contains(r#""a/b/" is 30 bytes; it has 30, and this write would add 1,"#),
+        inner.contains(r#""a/b/" is 30 bytes, and this write does not fit,"#),
         "{inner}"
     );
     flush(&mut a);
