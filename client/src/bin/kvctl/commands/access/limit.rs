@@ -92,7 +92,7 @@ struct Scope {
     #[arg(long, value_name = "ADDRESS", group = "scope")]
     address: Option<Network>,
     /// The keys with this prefix, and the calls that can read or write them
-    #[arg(long, value_name = "PREFIX", group = "scope")]
+    #[arg(short, long, value_name = "PREFIX", group = "scope")]
     prefix: Option<OsString>,
 }
 

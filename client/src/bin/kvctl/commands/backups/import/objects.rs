@@ -93,7 +93,7 @@ fn check_start(start: &[u8]) -> Result<(), String> {
         [0x1f, 0x8b, ..] => "it is compressed; pipe it through `gzip -dc`",
         [0x28, 0xb5, 0x2f, 0xfd] => "it is compressed; pipe it through `zstd -dc`",
         start if start.contains(&0) => {
-            "it is not text; to read a file written by `kvctl backup`, use `raftkv restore`"
+            "it is not text; to read a file written by `kvctl backup`, use `kvctl archive extract` or `raftkv restore`"
         }
         _ => return Ok(()),
     };
