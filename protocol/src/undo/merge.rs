@@ -166,6 +166,15 @@ impl Merge {
 
     /// Leaves the last keys to the next page, until this one has its size.
     fn shorten(&mut self) {
+        // A later diff can end the page before keys that an earlier one has added.
+        if let Some(end) = &self.end {
+            self.found_bytes -= self
+                .found
+                .split_off(end)
+                .values()
+                .map(memory_bytes)
+                .sum::<usize>();
+        }
         while self.found.len() > 1
             && (self.found.len() > self.max_keys as usize || self.found_bytes > MAX_PAGE_BYTES as usize)
             && let Some((key, difference)) = self.found.pop_last()

@@ -136,6 +136,24 @@ proptest! {
 }
 
 #[test]
+fn a_page_that_a_later_diff_ends_has_no_keys_beyond_that_end() {
+    let writes = [
+        [(1, 1), (4, 1)].into(),
+        [].into(),
+        [(1, 0), (2, 1), (3, 1), (4, 2)].into(),
+    ];
+    let all = KeySpan {
+        from: key(0),
+        to: None,
+    };
+    let merge = Merge::new(&listed([2, 4]), &Bytes::new(), 2);
+    assert_eq!(
+        Store::new(writes).merged(merge, &[all]).0,
+        [(key(2), 0, 1), (key(3), 0, 1), (key(4), 0, 2)]
+    );
+}
+
+#[test]
 fn the_requests_for_a_sorted_import_grow_with_its_keys_and_not_with_their_square() {
     let batch = |number: u16| (0..10).map(|place| (number * 10 + place, 1)).collect();
     let store = Store::new((0..100).flat_map(|number| [batch(number), BTreeMap::new()]));
