@@ -129,7 +129,7 @@ fn authors_of_both_cluster_versions_share_a_file_and_outlast_a_restart() {
     applier.freeze();
     applier.flush_memtable();
     applier.restart();
-    assert_eq!(applier.store.cluster_version().0, 7);
+    assert_eq!(applier.store.cluster_version().0, 8);
     applier.put(0, "k", None);
     assert_eq!(authors(&applier), format!("a{longest}-c"));
 }

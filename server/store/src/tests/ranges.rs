@@ -519,7 +519,7 @@ fn a_plan_is_dropped_if_readers_have_let_its_transaction_run_in_memory() {
 fn values_can_be_compared_twice_and_up_to_a_limit_wherever_they_are_stored() {
     static SMALL: Rules = Rules {
         max_examined_bytes: 1000,
-        ..Rules::V7
+        ..Rules::V8
     };
     for is_flushed in [false, true] {
         let mut a = Applier::with_memtables(0);
