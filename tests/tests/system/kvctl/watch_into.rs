@@ -274,6 +274,21 @@ fn a_lock_that_is_named_after_a_key_leaves_its_file_alone() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn folders_pass_on_the_group_of_the_directory() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let cluster = start_nodes(1);
+    let into = directory(&cluster);
+    fs::create_dir(&into).expect("room");
+    fs::set_permissions(&into, fs::Permissions::from_mode(0o2750)).expect("our directory");
+    change(&cluster, "put app/db/password 1");
+    ok(once(&cluster, &["-p", "app/", "--mode", "440"]));
+    let modes = ["..data", "db"].map(|path| into.join(path).metadata().expect(path).mode() & 0o7777);
+    assert_eq!(modes, [0o2750, 0o2750]);
+}
+
+#[test]
 fn once_writes_private_files_and_keeps_them_if_the_prefix_is_wrong() {
     let cluster = start_nodes(1);
     let into = directory(&cluster);
@@ -284,6 +299,7 @@ fn once_writes_private_files_and_keeps_them_if_the_prefix_is_wrong() {
     assert_eq!(modes(), [0o700, 0o700, 0o400]);
     ok(once(&cluster, &["-p", "app/", "--mode", "660"]));
     assert_eq!(modes(), [0o750, 0o750, 0o660]);
+    assert_eq!(into.metadata().expect("a directory").mode() & 0o777, 0o711);
     assert_eq!(
         once(&cluster, &["-p", "app/", "--", "sh", "-c", "exit 7"]).code,
         Some(7)

@@ -57,7 +57,8 @@ impl Directory {
     pub(super) fn open(path: &Path, file_mode: u32) -> io::Result<Directory> {
         if !path.is_dir() {
             fs::create_dir_all(path.parent().unwrap_or(path))?;
-            create_folder(path, file_mode)?;
+            // Anyone may pass through it, because a later watch can have a wider mode.
+            create_folder(path, folder_mode(file_mode) | 0o011)?;
         }
         let locked = File::open(path)?;
         locked.try_lock().map_err(|error| match error {
@@ -140,7 +141,7 @@ impl Directory {
 
     /// Writes and syncs the files of a new state. Those that the `previous` state has too become hard links.
     fn fill(&self, state: &Path, previous: Option<&OsStr>, layout: &mut Layout) -> io::Result<()> {
-        fs::set_permissions(state, Permissions::from_mode(folder_mode(self.file_mode)))?;
+        set_folder_mode(state, folder_mode(self.file_mode))?;
         let previous = previous
             .map(|name| self.path.join(name))
             .zip(self.published.as_ref());
@@ -149,7 +150,7 @@ impl Directory {
             let mut place = || -> io::Result<()> {
                 for folder in folders_of(path) {
                     if !folders.contains(folder) {
-                        create_folder(&state.join(as_argument(folder)), self.file_mode)?;
+                        create_folder(&state.join(as_argument(folder)), folder_mode(self.file_mode))?;
                         folders.insert(folder);
                     }
                 }
@@ -221,9 +222,15 @@ fn folder_mode(file_mode: u32) -> u32 {
 }
 
 /// Creates a folder whose mode does not depend on the umask.
-fn create_folder(path: &Path, file_mode: u32) -> io::Result<()> {
+fn create_folder(path: &Path, mode: u32) -> io::Result<()> {
     DirBuilder::new().mode(0o700).create(path)?;
-    fs::set_permissions(path, Permissions::from_mode(folder_mode(file_mode)))
+    set_folder_mode(path, mode)
+}
+
+/// Keeps an inherited set-group-ID bit, which gives the folder's group to its files.
+fn set_folder_mode(path: &Path, mode: u32) -> io::Result<()> {
+    let inherited = path.metadata()?.permissions().mode() & 0o2000;
+    fs::set_permissions(path, Permissions::from_mode(mode | inherited))
 }
 
 /// Creates a file whose mode does not depend on the umask.

@@ -45,13 +45,13 @@ impl Layout {
     }
 }
 
-/// The records without the leased keys below a permanent one. A lock that is named after a key has such keys, which would
+/// The records without the leased keys below another key. A lock that is named after a key has such keys, which would
 /// turn the file of that key into a folder for as long as the lock is held.
 pub(super) fn without_locks(records: &BTreeMap<Bytes, Record>) -> impl Iterator<Item = (&Bytes, &Record)> {
-    let is_permanent = |key: &[u8]| records.get(key).is_some_and(|record| record.lease.is_none());
+    let is_key = |folder: &[u8]| records.contains_key(folder);
     records
         .iter()
-        .filter(move |(key, record)| record.lease.is_none() || !folders_of(key).any(is_permanent))
+        .filter(move |(key, record)| record.lease.is_none() || !folders_of(key).any(is_key))
 }
 
 /// The name that a path has directly in the directory.
