@@ -133,7 +133,7 @@ fn keys_are_deleted_only_on_request_and_only_if_a_directory_can_have_them() {
     site.set("app/=1 app/.env=1 app/a//b=1 app/d/.x/y=1 app/extra=1");
     let lease = ok(site.run("lease grant 10m"));
     ok(site.run(&format!("set app/leased 1 --lease {}", lease.trim())));
-    ok(site.run("set app/timed 1 --ttl 10m"));
+    ok(site.run("set app/timed 2 --ttl 10m"));
     for path in [
         "config/a",
         "config/timed",
@@ -166,9 +166,26 @@ fn keys_are_deleted_only_on_request_and_only_if_a_directory_can_have_them() {
     );
     assert_eq!(
         site.keys(),
-        "app/=1 app/.env=1 app/a=2 app/a//b=1 app/d/.x/y=1 app/leased=1 app/timed=1"
+        "app/=1 app/.env=1 app/a=2 app/a//b=1 app/d/.x/y=1 app/leased=1 app/timed=2"
     );
     ok(site.run("sync config -p app/ --check --delete"));
+}
+
+#[test]
+fn a_temporary_key_that_hides_a_value_of_the_source_is_no_success() {
+    let site = Site::new(&[]);
+    ok(site.run("set app/max 400 --ttl 10m"));
+    site.write("config/max", "16");
+    site.write("config/min", "1");
+    for flags in ["", " --apply", " --apply", " --check"] {
+        let printed = site.run(&format!("sync config -p app/{flags}"));
+        assert_eq!(printed.code, CONDITION_FAILED, "{flags}");
+        assert!(printed.stderr.contains("another value for 1 key"), "{printed:?}");
+    }
+    assert_eq!(site.keys(), "app/max=400 app/min=1");
+    ok(site.run("delete app/max"));
+    ok(site.run("sync config -p app/ --apply"));
+    assert_eq!(site.keys(), "app/max=16 app/min=1");
 }
 
 #[test]

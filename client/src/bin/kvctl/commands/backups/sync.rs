@@ -36,7 +36,8 @@ use crate::output::{self, file_names};
 /// of an export keep their keys, and those outside the prefix are ignored. An empty source is refused.
 ///
 /// Keys with a lease or a time to live are named and left alone. So are keys that the source cannot have: for a
-/// directory those that are hidden or cannot be files, and for an export those outside its own prefix.
+/// directory those that are hidden or cannot be files, and for an export those outside its own prefix. The exit code
+/// is 4 if the source has another value for a key that is left alone.
 ///
 /// Example: kvctl sync config --prefix app/ --delete
 #[derive(Args, Debug)]
@@ -90,9 +91,9 @@ impl SyncArguments {
         if self.apply && plan.has_writes() {
             let mut written = Revisions::default();
             let applied = self.write(&client, &source, plan, &mut written).await;
-            let printed = applied.and_then(|plan| self.print(&plan, options.output));
+            let printed = applied.and_then(|plan| self.print(&plan, options.output).map(|()| plan.outcome()));
             advice::way_back(&written);
-            return printed.map(|()| Outcome::Done);
+            return printed;
         }
         self.print(&plan, options.output)?;
         if plan.has_writes() {
@@ -105,7 +106,7 @@ impl SyncArguments {
                 self.command(plan.revision)
             );
         }
-        Ok(Outcome::Done)
+        Ok(plan.outcome())
     }
 
     fn source(&self) -> Result<Source, CommandError> {

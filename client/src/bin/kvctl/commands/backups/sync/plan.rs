@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raftkv_client::{KeyValue, Lifetime, Revision};
 
 use super::source::{Exemption, Source};
+use crate::outcome::Outcome;
 
 /// What a sync does with a key that is not as in the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +62,8 @@ pub(super) struct Plan {
     pub(super) steps: BTreeMap<Bytes, Step>,
     /// The last change of each key that exists and is not exempt. While these stay the same, the plan is valid.
     pub(super) basis: BTreeMap<Bytes, Revision>,
+    /// The number of temporary keys for which the source has another value. They are left alone, so the prefix stays unequal.
+    pub(super) overridden: u64,
 }
 
 impl Plan {
@@ -73,10 +76,11 @@ impl Plan {
     ) {
         // The received key keeps a whole read buffer in memory.
         let (key, record) = (Bytes::copy_from_slice(&kv.key), kv.record);
-        let wanted = match record.lease.is_some() || lifetime != Lifetime::Unlimited {
-            true => Err(Exemption::Temporary),
-            false => source.wanted(&key),
-        };
+        let mut wanted = source.wanted(&key);
+        if record.lease.is_some() || lifetime != Lifetime::Unlimited {
+            self.overridden += u64::from(matches!(wanted, Ok(Some(new)) if *new != record.value));
+            wanted = Err(Exemption::Temporary);
+        }
         if wanted.is_ok() {
             self.basis.insert(key.clone(), record.mod_revision);
         }
@@ -115,6 +119,14 @@ impl Plan {
 
     pub(super) fn has_writes(&self) -> bool {
         self.writes().next().is_some()
+    }
+
+    /// The outcome of a sync that has followed this plan, or would follow it.
+    pub(super) fn outcome(&self) -> Outcome {
+        match self.overridden {
+            0 => Outcome::Done,
+            _ => Outcome::ConditionFailed,
+        }
     }
 
     /// The numbers of the keys to create, to change, to delete and to keep.

@@ -70,8 +70,14 @@ impl SyncArguments {
             eprintln!("kvctl: {created} created, {changed} changed, {deleted} deleted, revision {revision}");
         } else if plan.has_writes() {
             eprintln!("kvctl: {created} to create, {changed} to change, {deleted} to delete");
-        } else {
+        } else if plan.overridden == 0 {
             eprintln!("kvctl: nothing to change at revision {revision}");
+        }
+        if plan.overridden > 0 {
+            eprintln!(
+                "kvctl: the source has another value for {} with a lease or a time to live; delete such keys, and sync again",
+                counted(plan.overridden, "key")
+            );
         }
         if kept > 0 {
             eprintln!(
