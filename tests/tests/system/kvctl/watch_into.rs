@@ -254,7 +254,7 @@ fn no_key_leaves_the_directory_or_replaces_another_file() {
     assert_eq!(names(&into)[3..], ["door", "mine"]);
     assert_eq!(
         watch.interrupt(soon()).stderr,
-        printed.stderr,
+        printed.stderr + "kvctl: no key has the prefix app/, so the directory has no files\n",
         "each key is reported once"
     );
 }
