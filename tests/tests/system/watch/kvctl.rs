@@ -27,6 +27,7 @@ fn after_a_gap_a_watch_with_a_snapshot_starts_again_and_another_one_fails() {
 
     cluster.node_mut(0).kill9();
     cluster.start_all();
+    cluster.wait_until_ready();
     ok(kvctl.run_with_input(&["txn"], b"put p/changed 2\ndelete p/deleted"));
     assert_eq!(cluster.set(0, "other", "").revision(), Some(4));
     let compacted = cluster
