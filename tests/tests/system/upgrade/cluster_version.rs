@@ -7,10 +7,9 @@ use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
 
 use raftkv_client::ClusterVersion;
-use raftkv_harness::{Cluster, Exit, Kvctl, NODE_NAMES, PATIENCE, Printed, eventually, ok, restore_with};
+use raftkv_harness::{Cluster, Exit, Kvctl, NODE_NAMES, Printed, eventually, ok, restore_with};
 
 use super::{Load, NODES, RELEASED_VERSION, current, released};
 use crate::client::run;
@@ -90,7 +89,7 @@ pub(super) fn complete_upgrade(cluster: &mut Cluster, load: &Load) {
         1,
         &["limit", "set", "--prefix=limited/", "--size=1MiB"],
     ));
-    released_kvctl_backs_up_and_archives(cluster, load);
+    released_kvctl_backs_up(cluster, load);
     released_server_does_not_start(cluster, load);
     released_server_does_not_join(cluster, load);
     released_server_does_not_restore(cluster, load);
@@ -121,8 +120,8 @@ fn released_learner_blocks_the_raise(cluster: &mut Cluster, load: &Load) {
     cluster.node_mut(learner).kill9();
 }
 
-/// The released `kvctl` does not know the new cluster version. Its files must still have the limits.
-fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
+/// The released `kvctl` does not know the new cluster version, so it cannot read a backup. The one that it takes must still be whole.
+fn released_kvctl_backs_up(cluster: &Cluster, load: &Load) {
     let directory = cluster.directory().join("released-kvctl");
     fs::create_dir(&directory).expect("a directory");
     let command = |line: &str| {
@@ -141,21 +140,18 @@ fn released_kvctl_backs_up_and_archives(cluster: &Cluster, load: &Load) {
     let run = |line: &str| Printed::from(command(line).output().expect("kvctl runs"));
     assert!(ok(run("limit list")).contains("0 calls per second"));
     ok(run("backup backup"));
-    ok(run("archive verify backup"));
-    let mut archiver = command("archive run archive").spawn().expect("kvctl runs");
-    let deadline = Instant::now() + PATIENCE;
-    while run("archive extract archive state").code != Some(0) && Instant::now() < deadline {}
-    archiver.kill().expect("a signal");
-    archiver.wait().expect("it ends");
-    for file in ["backup", "state"] {
-        let mut restored = crate::start_nodes(1);
-        restored.restore(0, directory.join(file));
-        restored.start_node(0);
-        restored.wait_until_ready();
-        assert_eq!(restored.get(0, "limited/k").status, 429, "{file}");
-        let limits = ok(restored.kvctl().run(&["limit", "list"]));
-        assert!(limits.contains("size 1.0 MiB"), "{file}: {limits}");
-    }
+    let refused = run("archive verify backup");
+    assert!(
+        refused.code == Some(4) && refused.stderr.contains("a newer version of raftkv wrote it"),
+        "{refused:?}"
+    );
+    let mut restored = crate::start_nodes(1);
+    restored.restore(0, directory.join("backup"));
+    restored.start_node(0);
+    restored.wait_until_ready();
+    assert_eq!(restored.get(0, "limited/k").status, 429);
+    let limits = ok(restored.kvctl().run(&["limit", "list"]));
+    assert!(limits.contains("size 1.0 MiB"), "{limits}");
 }
 
 fn assert_start_is_refused(cluster: &mut Cluster, node: usize) {
