@@ -128,6 +128,9 @@ def document_of(body: bytes) -> Json:
         document = None
     if not isinstance(document, dict):
         raise Failure("the answer is incomplete, or not from raftkv", is_uncertain=True)
+    # A listing that fails halfway can have the status 200.
+    if "error" in document and "code" in document:
+        raise failure_of(document)
     return document
 
 
